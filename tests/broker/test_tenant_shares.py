@@ -13,7 +13,7 @@ import pytest
 from sybline import limits
 from sybline.delivery.vhost_turns import WINDOW_MESSAGES
 from sybline.state_machine import commands as c
-from sybline.state_machine.batches import count_published, messages_of
+from sybline.state_machine.batches import count_published, entry_as_single_publish
 from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.util.memory_budget import MemoryBudget
 from sybline.v1 import mq_pb2, streams_pb2
@@ -400,7 +400,11 @@ async def test_flooding_tenants_messages_stay_in_order_and_delay_other_tenants_b
         await wait_for(lambda: all(each._added for each in publishers), what="the flood")
         quiet.channel.publish("q", b"urgent")
         await wait_for(
-            lambda: any(b"urgent" in bytes(messages_of(each).bodies) for each in log.proposed if messages_of(each)),
+            lambda: any(
+                b"urgent" in bytes(entry_as_single_publish(each).bodies)
+                for each in log.proposed
+                if entry_as_single_publish(each)
+            ),
             what="its turn",
         )
         assert sum(map(count_published, log.proposed)) <= 2 * WINDOW_MESSAGES

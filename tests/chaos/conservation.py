@@ -18,7 +18,7 @@ from sybline import limits
 from sybline.client.status import log as client_log
 from sybline.replication.calls.codec import decode_command, decode_header
 from sybline.replication.recovery.inspection import DataDirectory, verify_contents
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import Tick, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
@@ -126,7 +126,7 @@ def _read_log(directory: Path, last: int) -> Iterator[Entry]:
 
 def _read_tags(index: int, command: object) -> Iterator[tuple[int, bytes]]:
     """Yield the id and the tag of each message that an entry publishes."""
-    if (publish := messages_of(command)) is not None:
+    if (publish := entry_as_single_publish(command)) is not None:
         sizes, offset = (run.size_bytes for run in uniform_size_runs(publish) for _ in range(run.count)), 0
         for number, size in enumerate(sizes):
             yield index * limits.BATCH_MESSAGES_MAX + number, bytes(publish.bodies[offset : offset + TAG_BYTES])

@@ -462,7 +462,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a batch checks the sequence of each frame",
-        off(appending.Appender, "add", "and frame.producer", "and False"),
+        off(appending.FastPathAppender, "add", "and frame.producer", "and False"),
         BROKER,
     ),
     Mutation(

@@ -247,11 +247,11 @@ def backlog_is_purged_and_deleted(log, size):
 
 
 def full_fanout_gets_the_largest_part_of_a_frame(log, size):
-    """The member cuts a frame by `run_cost`, so a larger fanout gets fewer messages at a time."""
+    """The member cuts a frame by `enqueue_cost_per_run`, so a larger fanout gets fewer messages at a time."""
     names = declare_many(log, size // 40, 10, overflow="drop_oldest")
     fan_out(log, names)
     publish(log, "", 10, exchange="all")
-    rows = max(1, limits.PUBLISH_COST_MAX // log.machine.vhost(0).run_cost("", "all", is_marked=True))
+    rows = max(1, limits.PUBLISH_COST_MAX // log.machine.vhost(0).enqueue_cost_per_run("", "all", is_marked=True))
     return lambda: publish(log, "", rows, lambda number: c.DeliveryOptions(ttl_ms=600_000 + number), exchange="all")
 
 

@@ -17,7 +17,7 @@ from sybline.replication.raft.timing import Timing
 from sybline.replication.recovery.inspection import verify
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Rejected
 from sybline.storage.journal import DamagePolicy, Journal, JournalOptions
@@ -95,7 +95,7 @@ class SteppedMember(NodeListener):
         """Return a body as a consumer would get it, or None."""
         if (entry := self.journal.read_stored_entry(position // PER_ENTRY)) is None:
             return None
-        stored = EntryBodies(messages_of(codec.decode_command(entry.payload)))
+        stored = EntryBodies(entry_as_single_publish(codec.decode_command(entry.payload)))
         return next((stored.bodies[at : at + size] for _, _, at, _ in stored.find(position % PER_ENTRY, 1, size)), None)
 
     def stream_positions(self, name):

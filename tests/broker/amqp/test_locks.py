@@ -145,7 +145,7 @@ async def test_restarted_member_releases_only_exclusive_locks_of_its_previous_pr
     connect_at(member, at)
     member.api.log.apply(OWN_QUEUE)
     await dead_members.release_locks_of_previous_processes(member.context)
-    assert (member.api.log.machine.lock_holder("own") != LOGIN.consumer) == is_released
+    assert (member.api.log.machine.exclusive_holder("own") != LOGIN.consumer) == is_released
 
 
 async def redeclare_exchanges(member: Amqp) -> Channel:

@@ -130,7 +130,7 @@ async def test_bindings_and_policy_for_hundreds_of_queues_are_applied_atomically
 
         def observe() -> None:
             vhost = api.log.machine.vhost(0)
-            seen.add((len(vhost.queues_of("all") or ()), len(vhost.policies()), vhost.has_stale_queues))
+            seen.add((len(vhost.queues_of("all") or ()), len(vhost.policies()), vhost.has_pending_policy_changes))
 
         api.log.on_applied(observe, is_awaited=lambda: False)
         await apply(client, json.dumps(new))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine import batches, versions
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import (
     Ack,
     AddBinding,
@@ -140,7 +140,9 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
     root = replicas.root
     mixed = frame(root, ("b", b"22"), ("b", b"333"), headers=join_headers([(1, b"x"), (1, b"y")]))
     nothing = EnqueueFrame(root, ("c",), (), b"")
-    messages = messages_of(EnqueueBatch((batch(root, ("a", b"1")), mixed, nothing, batch(root, ("a", b"4444")))))
+    messages = entry_as_single_publish(
+        EnqueueBatch((batch(root, ("a", b"1")), mixed, nothing, batch(root, ("a", b"4444"))))
+    )
     runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in uniform_size_runs(messages)]
     assert (runs, bytes(messages.bodies)) == ([("a", 1), ("b", 2), ("b", 3), ("a", 4)], b"1223334444")
     assert list(HeaderRows(messages.headers).header_runs(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
@@ -152,7 +154,7 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
 def test_a_publish_in_a_batch_does_not_get_the_headers_of_another(replicas, second, rows):
     first = frame(replicas.root, ("a", b"1"), headers=join_headers([(1, b"x")]))
     other = replace(first, headers=join_headers([(1, second)])) if second else batch(replicas.root, ("a", b"2"))
-    assert list(HeaderRows(messages_of(EnqueueBatch((first, other))).headers).header_runs(0, 2)) == rows
+    assert list(HeaderRows(entry_as_single_publish(EnqueueBatch((first, other))).headers).header_runs(0, 2)) == rows
 
 
 def test_batched_publishes_with_the_same_routing_key_are_each_routed_by_their_own_exchange(replicas):

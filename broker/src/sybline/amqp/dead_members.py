@@ -54,7 +54,7 @@ async def _has_exited(api_context: ApiContext, member: int | None) -> bool:
 
 
 async def _release_locks(api_context: ApiContext, process: bytes) -> None:
-    queues = api_context.machine().locked_queues(process)
+    queues = api_context.machine().exclusively_held_queues(process)
     with suppress(SyblineError):  # Without a leader, the rest is tried again or lapses.
         for at in range(0, len(queues), _RELEASED_AT_ONCE):
             await asyncio.gather(
@@ -64,7 +64,7 @@ async def _release_locks(api_context: ApiContext, process: bytes) -> None:
 
 async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes) -> None:
     """Close the connection or consumer that holds a queue exclusively, as if it had expired."""
-    holder, deadline_s = api_context.machine().lock_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
+    holder, deadline_s = api_context.machine().exclusive_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
     if not holder.endswith(process):
         return
     if (

@@ -77,7 +77,7 @@ async def _wait_for_release(
             while (holders := await find_holders()) and all(each.process in renewals for each in holders):
                 if any(client.machine().last_renewal_ms(each) not in (None, last) for each, last in renewals.items()):
                     return
-                if holder := client.machine().lock_holder(queue):
+                if holder := client.machine().exclusive_holder(queue):
                     dead_members.release_locks_if_process_exited(client.context, holder[-PROCESS_BYTES:])
                 await asyncio.sleep(_POLL_S)
 

@@ -7,7 +7,7 @@ from typing import Final
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.timing.suspension import Expiring
+from sybline.state_machine.timing.suspension import ExpiringMessageCount
 from sybline.storage.journal import COMMAND, Journal
 from sybline.util.text import format_count
 
@@ -30,7 +30,7 @@ def load_state(journal: Journal) -> StateMachine:
     return state.machine
 
 
-def describe_expiring_messages(found: Sequence[Expiring], *, is_suspended: bool) -> Iterator[str]:
+def describe_expiring_messages(found: Sequence[ExpiringMessageCount], *, is_suspended: bool) -> Iterator[str]:
     """Yield a line for each of the queues that will lose the most messages, followed by advice."""
     for each in sorted(found, key=lambda each: -each.messages)[:_QUEUES_SHOWN]:
         where = f"vhost {each.vhost}: " * bool(each.vhost)

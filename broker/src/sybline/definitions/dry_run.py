@@ -46,7 +46,7 @@ from sybline.state_machine.commands import (
     Unbind,
     VhostSettings,
 )
-from sybline.state_machine.patterns.version4 import is_obsolete
+from sybline.state_machine.patterns.version4 import is_valid_only_in_version_4
 from sybline.state_machine.replies import AnyReply
 
 _SETUP_USER: Final = " "  # populates the copy; no real user can have this name
@@ -85,7 +85,7 @@ def _replace_obsolete_policy_patterns(current: Definitions) -> Definitions:
     """
     sections: dict[str, Any] = {
         section: {
-            name: policy | {"pattern": "^$"} if is_obsolete(policy["pattern"]) else policy
+            name: policy | {"pattern": "^$"} if is_valid_only_in_version_4(policy["pattern"]) else policy
             for name, policy in getattr(current, section).items()
         }
         for section in POLICY_SECTIONS

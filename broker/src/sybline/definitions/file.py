@@ -39,7 +39,7 @@ from sybline.queue_options import (
     QueueField,
     QueueOptions,
     RateLimit,
-    split_rate,
+    expand_rate_limit_text,
 )
 from sybline.queue_options.rates import parse_rate
 from sybline.queue_options.setting_names import documented_setting_name, stored_setting_name
@@ -414,7 +414,7 @@ def _read_queue(entry: _Entry) -> Definition:
             f"a queue with {name} is deleted with its consumers, so only a consumer can declare it", at=name
         )
     try:
-        queue = split_rate(queue)
+        queue = expand_rate_limit_text(queue)
         queue_request_from_entry(queue).to_definition(QueueOptions())
     except InvalidOption as error:
         raise entry.error(str(error), at=error.option if error.option in queue else None) from error

@@ -36,7 +36,7 @@ from sybline.state_machine.accounts.expressions import check_permission_regexes,
 from sybline.state_machine.commands import Expressions, Permission, TopicExpressions
 from sybline.state_machine.declared.policy_keys import read_definition
 from sybline.state_machine.patterns.matcher import compile_pattern
-from sybline.state_machine.patterns.version4 import is_obsolete
+from sybline.state_machine.patterns.version4 import is_valid_only_in_version_4
 
 
 def check_rules(where: str, wanted: Definitions) -> None:
@@ -71,7 +71,7 @@ def _check_policy(section: str, name: str, policy: Definition) -> None:
     except ValueError as error:
         raise InvalidDefinitions(f"{named}: {error}") from error
     try:
-        if not is_obsolete(policy["pattern"]):  # A member must still start with the file that it had.
+        if not is_valid_only_in_version_4(policy["pattern"]):  # A member must still start with the file that it had.
             compile_pattern(policy["pattern"])
     except ValueError as error:
         raise InvalidDefinitions(f"{named}: the pattern is not a valid regular expression: {error}") from error

@@ -18,7 +18,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, InFlightMemory, MemoryHolder
 from sybline.delivery.rows import Row, Rows
 from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import compact_payload, decode_command, decode_header
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
@@ -335,7 +335,7 @@ class BodyReader:
             else None
         )
         command = decode_command(excerpt or payload)
-        messages = messages_of(command)
+        messages = entry_as_single_publish(command)
         if messages is None:
             raise TypeError(f"log entry {index} is a {type(command).__name__}, which holds no messages")
         entry = EntryBodies(messages, decode_header(payload).now_ms, numbers if excerpt else None)

@@ -16,7 +16,7 @@ from sybline.errors import SyblineError
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine import versions
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import without_cc_routing
@@ -59,7 +59,7 @@ async def _read_keys(
     for index, of_entry in groupby(wanted, lambda each: each[1] // limits.BATCH_MESSAGES_MAX):
         await replicated.read_ahead([index])
         try:
-            messages = messages_of(decode_command(replicated.payload(index)))
+            messages = entry_as_single_publish(decode_command(replicated.payload(index)))
         except KeyError:  # They were purged meanwhile, or they stay parked until the entry is repaired.
             continue
         assert messages is not None, "a position names an entry with messages"

@@ -115,7 +115,7 @@ class Multiplexer:
                         break  # Apply rejects the other keys without routing them.
                     steps += routes.routing_cost(*destination)
                 queues = routes.queues_of(*destination) or ()
-                cost = routes.run_cost(*destination, is_marked=False) if len(queues) > 1 else len(queues)
+                cost = routes.enqueue_cost_per_run(*destination, is_marked=False) if len(queues) > 1 else len(queues)
                 route = self._routes[vhost, destination] = queues, cost
             queues, cost = route
             weight += cost

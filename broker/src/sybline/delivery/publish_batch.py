@@ -46,7 +46,9 @@ class ApplyCostBudget:
             self._steps += self._vhost.routing_cost(key, exchange, headers)
             if exchange and self._costs:  # Most entries have one destination, and the margin above covers it.
                 self._steps += self._vhost.permission_match_cost(self._caller, key, exchange, headers)
-            cost = self._costs[destination] = self._vhost.run_cost(key, exchange, headers, is_marked=self._is_marked)
+            cost = self._costs[destination] = self._vhost.enqueue_cost_per_run(
+                key, exchange, headers, is_marked=self._is_marked
+            )
         self.cost += cost * runs
         return self.cost <= limits.PUBLISH_COST_MAX
 

@@ -5,7 +5,7 @@ from codecs import BOM_UTF8
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from sybline.util.text import explain_encoding
+from sybline.util.text import explain_not_utf8
 
 DEPTH_MAX: Final = 64  # levels of nesting
 VALUES_MAX: Final = 100_000  # by default. A parsed value takes up to 200 bytes, however short its text is
@@ -56,7 +56,7 @@ def decode_text(raw: bytes) -> str:
         return raw.decode()
     except UnicodeDecodeError as error:
         line = raw.count(b"\n", 0, error.start) + 1 if error.start else None
-    raise DocumentError(explain_encoding(raw), line)  # outside of `except`: that error holds the whole text
+    raise DocumentError(explain_not_utf8(raw), line)  # outside of `except`: that error holds the whole text
 
 
 def quote_key(key: str) -> str:

@@ -19,7 +19,7 @@ from sybline.queue_options.kinds import (
     OneOf,
     QueueField,
     RateLimit,
-    split_rate,
+    expand_rate_limit_text,
 )
 from sybline.queue_options.options import (
     DEFAULTS,
@@ -52,6 +52,6 @@ __all__ = [
     "check_dead_letter_queue",
     "check_stream",
     "count_messages",
+    "expand_rate_limit_text",
     "fill_ratios",
-    "split_rate",
 ]

@@ -36,14 +36,17 @@ class QueueField(ABC):
     applies_to_dead_letters: bool = False  # a queue's own dead-letter queue can have it too
 
     @property
-    def text_name(self) -> str:
-        """The option's name in flags and Kubernetes resources, where the unit is part of the value."""
+    def name_without_unit(self) -> str:
+        """The option's name in flags and Kubernetes resources.
+
+        Durations drop the `_ms` suffix, because their values there carry a unit, as in `30s`.
+        """
         return self.name
 
     @property
     def flags(self) -> tuple[str, ...]:
         """The command-line flag, followed by its aliases."""
-        return (_flag(self.text_name),)
+        return (_flag(self.name_without_unit),)
 
     @property
     def help(self) -> str:
@@ -120,7 +123,10 @@ class Limit(Number):
 
     @property
     def setting(self) -> str:
-        """The Raft log's name for the cluster setting with this limit's default, such as `queues.deliveries`."""
+        """The internal key of the cluster setting that holds this limit's default, such as `queues.deliveries`.
+
+        The Raft log stores this key; users see `setting_name`.
+        """
         return f"queues.{self.key}"
 
     @property
@@ -136,7 +142,7 @@ class Duration(Number):
     is_age: bool = False  # see `parse_duration_ms`
 
     @property
-    def text_name(self) -> str:
+    def name_without_unit(self) -> str:
         return self.name.removesuffix("_ms")
 
     @property
@@ -145,7 +151,7 @@ class Duration(Number):
         return f"0, or {in_range}" if self.zero and self.minimum else in_range
 
     @property
-    def allowed_text(self) -> str:
+    def allowed_duration_syntax(self) -> str:
         """A description of the values that `parse` accepts, for error messages."""
         in_range = (
             f"a duration such as 30s or 5m, from {self.format_value(self.minimum)} to {self.format_value(self.maximum)}"
@@ -172,7 +178,7 @@ class Duration(Number):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RateLimit(Number):
-    """A rate limit option. Its text form may include the period, which `split_rate` moves to its own option."""
+    """A rate limit option. Its text may include the period, which `expand_rate_limit_text` moves to its own option."""
 
     @property
     def allowed(self) -> str:
@@ -180,7 +186,7 @@ class RateLimit(Number):
         return f"a rate such as 100/m or 5/10s, with a period of up to {period}, or a number from 0 to {self.maximum}"
 
 
-def split_rate(options: Mapping[str, Any]) -> dict[str, Any]:
+def expand_rate_limit_text(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return options in which a `rate_limit` such as `100/m` is replaced by a number and a period.
 
     Raises:

@@ -6,7 +6,17 @@ from datetime import timedelta
 from typing import Any, Final, Literal, TypeAlias, TypedDict, get_args
 
 from sybline import limits
-from sybline.queue_options.kinds import Duration, Flag, Limit, Name, Number, OneOf, QueueField, RateLimit, split_rate
+from sybline.queue_options.kinds import (
+    Duration,
+    Flag,
+    Limit,
+    Name,
+    Number,
+    OneOf,
+    QueueField,
+    RateLimit,
+    expand_rate_limit_text,
+)
 from sybline.queue_options.rates import RATE_OPTIONS
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
@@ -318,7 +328,7 @@ class QueueOptions:
             InvalidOption: a value is out of range.
             TypeError: an option name is unknown.
         """
-        given = split_rate(given)
+        given = expand_rate_limit_text(given)
         values: dict[str, Any] = {**given, **{each.name: each.normalize(given.get(each.name)) for each in FIELDS}}
         options = cls(**values)
         options.check()

@@ -19,7 +19,7 @@ from google.protobuf.message_factory import GetMessageClass
 from sybline import limits
 from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.queue_options import FIELDS, LIMITS, InvalidOption, split_rate
+from sybline.queue_options import FIELDS, LIMITS, InvalidOption, expand_rate_limit_text
 from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import reject_empty_selection
 from sybline.service.errors import CallError, TrustedText, escape
@@ -167,7 +167,7 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
     named = normalise_field_names(given, tuple(fields), prefix)
     if "rate_limit" in named:
         try:
-            named = split_rate(named)
+            named = expand_rate_limit_text(named)
         except InvalidOption as error:
             raise invalid(prefix + error.option, "{}", TrustedText(error)) from error
     checked = {

@@ -54,7 +54,7 @@ class PasswordAuthenticator:
         if self._machine().version < versions.EXTERNAL_SESSIONS:
             text = "password authentication needs all members to be upgraded; until then, log in and send the token"
             raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
-        caller = self._machine().password_caller(credential)
+        caller = self._machine().caller_for_password_auth(credential)
         if caller is None:
             text = (
                 "this user's implicit session for password authentication was revoked too often; "

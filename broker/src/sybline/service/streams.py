@@ -125,7 +125,7 @@ class StreamOperations:
             raise
         reader = self._consumers.open_reader(caller, name, on_change, partial(OffsetStoringReader, start))
         reader.begin(command.holder, may_stand_by=may_stand_by)
-        if resumption is not None and command.replaces == lineage.prefix_of(command.holder):
+        if resumption is not None and command.replaces == lineage.consumer_id_prefix(command.holder):
             reader.resume(resumption)
         return reader
 
@@ -135,16 +135,20 @@ class StreamOperations:
         """Return the command that reconnects a named reader. Raise CallError if another instance holds its name."""
         if (known := stream.reader(command.name)) is None or not command.is_reconnect:
             return command
-        command = structs.replace(command, is_reconnect=False, replaces=lineage.prefix_of(known.holder), offset=0)
+        command = structs.replace(
+            command, is_reconnect=False, replaces=lineage.consumer_id_prefix(known.holder), offset=0
+        )
         if known.instance != command.instance:
-            if not stream.is_reader_vacant(known, self._log.now_ms()):
+            if not stream.can_take_over_reader(known, self._log.now_ms()):
                 raise _reader_in_use_error(command)
-        elif resumption.former and command.replaces == lineage.prefix_of(resumption.former):  # Otherwise it was reset.
+        elif resumption.former and command.replaces == lineage.consumer_id_prefix(
+            resumption.former
+        ):  # Otherwise it was reset.
             if resumption.next_offset > stream.next_offset:
                 raise invalid("resume", "next_offset {} is beyond the end of the stream", resumption.next_offset)
             offset = min(resumption.unacked_offsets(), default=resumption.next_offset)
             return structs.replace(
-                command, holder=self._consumers.new_id(lineage.prefix_of(known.holder)), offset=offset
+                command, holder=self._consumers.new_id(lineage.consumer_id_prefix(known.holder)), offset=offset
             )
         return command
 

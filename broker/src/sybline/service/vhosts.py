@@ -106,7 +106,7 @@ class VhostOperations:
     async def wait_until_policies_applied(self, call: Call) -> None:
         """Wait until a policy change has reached all queues. It is already committed, so a timeout is not an error."""
         until_s = self._api_context.clock.monotonic_s() + call.wait_s()
-        while self._machine().vhost(call.caller.vhost).has_stale_queues:
+        while self._machine().vhost(call.caller.vhost).has_pending_policy_changes:
             if self._api_context.clock.monotonic_s() >= until_s:
                 return
             await asyncio.sleep(_POLL_S)

@@ -22,7 +22,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns, HeaderRows, join_headers, shared_headers
 from sybline.state_machine.metadata.labels import delivery_options_of, exchanges_of
-from sybline.state_machine.queues.enqueue.appending import Appender, count_fast_path_messages
+from sybline.state_machine.queues.enqueue.appending import FastPathAppender, count_fast_path_messages
 from sybline.state_machine.queues.enqueue.parts import count_messages
 from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
@@ -44,7 +44,7 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
         raise ValueError(f"the batch has more than {limits.BATCH_MESSAGES_MAX} messages")
 
     def change() -> AnyReply:
-        appender, stored = Appender(state), Enqueued(meta.index)
+        appender, stored = FastPathAppender(state), Enqueued(meta.index)
         position = first = meta.index * limits.BATCH_MESSAGES_MAX
         replies: list[AnyReply] = []
         for command, count in zip(batch.commands, counts, strict=True):
@@ -64,7 +64,7 @@ def append_unbatched(state: State, meta: Meta, command: AnyCommand) -> Enqueued 
     """Store an unbatched publish by the fast path, or return None without changes if that does not apply."""
     if not isinstance(command, Enqueue) or state.version < EnqueueBatch.since:
         return None
-    appender, position = Appender(state), meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
+    appender, position = FastPathAppender(state), meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     if not (0 < count_fast_path_messages(command) <= limits.BATCH_MESSAGES_MAX and appender.add(command, position)):
         return None
     appender.flush()
@@ -77,7 +77,7 @@ def count_published(command: AnyCommand) -> int:
     return sum(run.count for each in commands if isinstance(each, Enqueue) for run in each.runs)
 
 
-def messages_of(command: AnyCommand) -> Enqueue | None:
+def entry_as_single_publish(command: AnyCommand) -> Enqueue | None:
     """Return the messages of a log entry as one publish, or None if it has none.
 
     Use the result only to read messages. It cannot be applied, because it may list a routing key twice.

@@ -106,7 +106,7 @@ def _run_to_completion(slices: Generator[None, None, AnyReply]) -> AnyReply:
 
 
 _HANDLERS: dict[type[commands.Command], Handler] = {
-    commands.ChangeBatch: partial(change_batches.check_slice, decide=_decide),  # See `apply_in_slices`.
+    commands.ChangeBatch: partial(change_batches.validate_changes, decide=_decide),  # See `apply_in_slices`.
     commands.EnqueueBatch: partial(batches.decide_enqueue_batch, execute=_execute),
     commands.ConsumerBatch: partial(batches.decide_consumer_batch, execute=_execute),
     commands.Enqueue: publishing.decide_enqueue,
@@ -246,8 +246,8 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return [], []
-        offsets = [] if queue.history is None else lost_messages.list_offsets(queue.history, bodies)
-        return lost_messages.list_ids(queue, bodies), offsets
+        offsets = [] if queue.history is None else lost_messages.stream_offsets_in_log_range(queue.history, bodies)
+        return lost_messages.message_ids_in_log_range(queue, bodies), offsets
 
     def check_changes(self, part: commands.ChangeBatch, now_ms: int) -> Rejected | None:
         """Dry-run one part of a batch of configuration changes at this log time, and return its rejection or None."""

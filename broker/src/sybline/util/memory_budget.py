@@ -63,17 +63,17 @@ class MemoryBudget:
         return self._scale(limits.PENDING_PROPOSAL_BYTES_MAX, self.replicating_bytes + limits.MESSAGE_BYTES_MAX)
 
     @property
-    def stream_bytes(self) -> int:
+    def publish_stream_unconfirmed_bytes(self) -> int:
         """Return how many unconfirmed bytes a publish stream may have before the member stops reading from it."""
         return self._scale(limits.FRAMES_IN_HAND_BYTES_MAX, 2 * limits.MIB)
 
     @property
-    def unread_bytes(self) -> int:
+    def rpc_receive_window_bytes(self) -> int:
         """Return the receive window of one RPC: how many bytes a client may send that the member has not read yet."""
         return self._scale(limits.UNREAD_BYTES, _UNREAD_BYTES_MIN)
 
     @property
-    def window_bytes(self) -> int:
+    def replication_window_bytes(self) -> int:
         """Return the maximum bytes in flight to one follower."""
         return self._scale(limits.WINDOW_BYTES_MAX, 2 * limits.APPEND_BYTES_MAX)
 

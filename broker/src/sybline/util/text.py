@@ -53,7 +53,7 @@ def format_count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def explain_encoding(content: bytes) -> str:
+def explain_not_utf8(content: bytes) -> str:
     """Explain why a file's content is not UTF-8 text, for use in an error message."""
     found = ", but UTF-16: save it as UTF-8" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else ""
     return f"not UTF-8{found}"

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions, RateLimit, split_rate
+from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions, RateLimit, expand_rate_limit_text
 from sybline.queue_options import Duration as DurationField
 from sybline.queue_options.rates import parse_rate
 from sybline_operator.json_object import Json
@@ -22,7 +22,7 @@ USER_KIND: Final = "SyblineUser"
 OnDelete = Literal["Retain", "DeleteIfEmpty", "Delete"]
 # The options of a SyblineQueue, by field. An exclusive or auto-delete queue belongs to its consumers instead.
 QUEUE_OPTIONS: Final = {
-    to_camel(each.text_name): each for each in FIELDS if each.name not in ("exclusive", "auto_delete")
+    to_camel(each.name_without_unit): each for each in FIELDS if each.name not in ("exclusive", "auto_delete")
 }
 Bytes = Annotated[int | str, Schema(minimum=0, max_length=24, pattern="^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$")]
 MessageCount = Annotated[int, Schema(format="int64", minimum=1, maximum=4_294_967_295)]
@@ -249,14 +249,14 @@ def read_options(section: Json, where: str) -> QueueOptions:
     """
     given = ((key, option) for key, option in QUEUE_OPTIONS.items() if section.get(key) is not None)
     return QueueOptions(
-        **split_rate({each.name: _read_option(each, section[key], f"{where}.{key}") for key, each in given})
+        **expand_rate_limit_text({each.name: _read_option(each, section[key], f"{where}.{key}") for key, each in given})
     )
 
 
 def _read_option(option: QueueField, value: Any, where: str) -> Any:
     if isinstance(option, DurationField):
         if (milliseconds := option.parse(str(value))) is None:
-            raise ValueError(f"{where} must be {option.allowed_text}")
+            raise ValueError(f"{where} must be {option.allowed_duration_syntax}")
         return milliseconds
     if isinstance(option, RateLimit) and "/" in str(value):
         if parse_rate(value):

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sybline.delivery.bodies import EntryBodies
 from sybline.replication.calls import codec
 from sybline.state_machine import versions
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     Caller,
@@ -139,7 +139,7 @@ def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
 
 
 def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]:
-    command = messages_of(codec.decode_command(payload))
+    command = entry_as_single_publish(codec.decode_command(payload))
     assert command is not None
     stored = EntryBodies(command)
     return {

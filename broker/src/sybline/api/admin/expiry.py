@@ -9,7 +9,7 @@ from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.state_machine.commands import ResumeExpiry
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.timing.suspension import Expiring
+from sybline.state_machine.timing.suspension import ExpiringMessageCount
 from sybline.v1 import admin_pb2 as pb
 
 _LISTED_MAX: Final = 100
@@ -25,7 +25,7 @@ class ExpiryMethods:
         """Return whether expiry is suspended, and how many messages resuming it now would delete."""
         await self._gate.authorize(call, Action.MANAGE_CLUSTER)
         await self._gate.catch_up(call)
-        context, found = self._context, list[Expiring]()
+        context, found = self._context, list[ExpiringMessageCount]()
         for number in context.machine().queue_names():
             if own := context.machine().count_expiring(number, context.clock.wall_ms()):
                 found += own

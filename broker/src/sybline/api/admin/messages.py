@@ -132,7 +132,7 @@ class MessageAdministration:
         await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)
-        kept = self._api_context.machine().find_ids(call.caller.queue_key(request.name), positions)
+        kept = self._api_context.machine().existing_message_ids(call.caller.queue_key(request.name), positions)
         return pb.PurgeQueueResponse(purged=reply.count, kept_ids=kept).SerializeToString()
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:

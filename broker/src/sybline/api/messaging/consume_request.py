@@ -85,7 +85,7 @@ def _parse_nack_delays_ms(request: pb.ConsumeRequest, returned: Sequence[Positio
 
 def encode_session_id(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
     """Encode the id with which a client resumes a session or named reader. It is bound to the user and subscription."""
-    return lineage.derive_prefix(caller.account, caller.queue_key(first.queue), first.subscription) + holder
+    return lineage.derive_consumer_id_prefix(caller.account, caller.queue_key(first.queue), first.subscription) + holder
 
 
 def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> ConsumerResumeState:

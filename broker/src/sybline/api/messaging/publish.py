@@ -73,7 +73,7 @@ class PublishStream:
     def __init__(self, services: MemberServices, call: Call) -> None:
         self._api_context = services.api_context
         self._publisher = services.gate.publisher
-        self._frames_bytes_max = self._api_context.in_flight.budget.stream_bytes
+        self._frames_bytes_max = self._api_context.in_flight.budget.publish_stream_unconfirmed_bytes
         self._call = call
         self._try_write = get_nonblocking_writer(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.

@@ -69,7 +69,7 @@ def _parse_rate_limit(field: RateLimit, text: str) -> int | str:
 def _parse_duration(field: Duration, text: str) -> int:
     milliseconds = field.parse(trim(text), lambda warning: print_diagnostics([warning], kind="warning: "))
     if milliseconds is None:
-        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_text}")
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_duration_syntax}")
     warn_of_missing_unit(text)
     return milliseconds
 

@@ -29,7 +29,14 @@ from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
 from sybline.client.declarations import OPTION_METHODS, build_definition, plan_declaration, update_limits, update_queue
 from sybline.client.listing import list_all
-from sybline.queue_options import FIELDS, LIMITS, InvalidOption, QueueOptions, count_messages, split_rate
+from sybline.queue_options import (
+    FIELDS,
+    LIMITS,
+    InvalidOption,
+    QueueOptions,
+    count_messages,
+    expand_rate_limit_text,
+)
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -170,7 +177,7 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
 def _read_options(arguments: Namespace) -> QueueOptions:
     given = {each.name: getattr(arguments, each.name) for each in FIELDS if each.name in arguments}
     try:
-        return QueueOptions(**split_rate(given))
+        return QueueOptions(**expand_rate_limit_text(given))
     except InvalidOption as error:
         raise UsageError(str(error)) from error
 

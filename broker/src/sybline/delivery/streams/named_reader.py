@@ -94,10 +94,12 @@ class OffsetStoringReader(StreamReader):
         if not self._is_leasing:
             return
         self._turns.retry(self)
-        if not self._is_claiming and stream.is_reader_vacant(known, self._turns.now_ms()):
+        if not self._is_claiming and stream.can_take_over_reader(known, self._turns.now_ms()):
             self._is_claiming = True
             named = self.login, self.queue, self.number, self._options.name
-            claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.prefix_of(known.holder))
+            claim = OpenReader(
+                *named, self.token, 0, is_renewed=True, replaces=lineage.consumer_id_prefix(known.holder)
+            )
             self._multiplexer.submit_unbatched(claim, self._on_reader_claim_outcome)
 
     def _on_reader_claim_outcome(self, outcome: Outcome) -> None:

@@ -106,7 +106,7 @@ class ReaderScheduler:
         """
         seen, deleted, appends = self._seen
         self._seen = ref(machine), machine.deleted_queues, machine.stream_appends
-        grown = machine.grown_streams(appends) if seen() is machine and deleted == self._seen[1] else None
+        grown = machine.streams_appended_since(appends) if seen() is machine and deleted == self._seen[1] else None
         return list(self._waiting) if grown is None else [number for number in grown if number in self._waiting]
 
     def _run_due_readers(self) -> None:

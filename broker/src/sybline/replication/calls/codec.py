@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from sybline import limits
-from sybline.state_machine.batches import messages_of
+from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     AnyCommand,
@@ -112,7 +112,7 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
     Raises:
         UnknownFormat: the payload is not a command that this version knows.
     """
-    command = messages_of(decode_command(payload))
+    command = entry_as_single_publish(decode_command(payload))
     if command is None:
         return None
     destinations: dict[tuple[str, str], int] = {}
@@ -150,7 +150,7 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
 
 def find_messages_removed_by_compaction(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Return the (first, count) message ranges in `live` that compaction has removed from a payload."""
-    command = messages_of(decode_command(payload))
+    command = entry_as_single_publish(decode_command(payload))
     gaps, end = [], 0
     for run in () if command is None else command.runs:
         if run.key_number == REMOVED:

@@ -142,7 +142,7 @@ class Accounts:
         """Like `user`, but also find a `TokenUser`, the temporary user that holds a token's permissions."""
         return self._users.get(name) or self._token_users.get(name)
 
-    def bound_user(self, identity: ClientIdentity) -> User | None:
+    def user_of_identity(self, identity: ClientIdentity) -> User | None:
         """Return the user to which a JWT or certificate identity is bound, or None."""
         return self._bound.get(identity)
 

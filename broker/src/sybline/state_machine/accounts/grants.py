@@ -13,7 +13,7 @@ from sybline.state_machine.accounts.expressions import (
     expand_topic_variables,
 )
 from sybline.state_machine.accounts.roles import Entities, Rule
-from sybline.state_machine.accounts.scopes import ScopedTopics
+from sybline.state_machine.accounts.scopes import TokenTopicPermissions
 from sybline.state_machine.commands import TopicExpressions
 from sybline.state_machine.patterns.matcher import SearchCost, compile_pattern
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action
@@ -90,7 +90,7 @@ class Grants(dict[str, Grant]):
         """Combine the rules, sharing their entity sets to save memory. `user` replaces `{username}`."""
         self.tags = frozenset(tags)
         self.expressions = permissions.expressions
-        self.topics: dict[str, TopicExpressions] | ScopedTopics = {
+        self.topics: dict[str, TopicExpressions] | TokenTopicPermissions = {
             exchange: expand_topic_variables(each, user) for exchange, each in permissions.topics.items()
         }
         self._costs: dict[str, SearchCost] = {}

@@ -29,7 +29,7 @@ def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
     On failure, `Rejected.subject` holds the cause, for the member's log.
     """
     accounts, identity = state.accounts, verified.identity
-    user = accounts.bound_user(identity)
+    user = accounts.user_of_identity(identity)
     if user is None and identity.issuer == CERTIFICATES:
         user = accounts.user(identity.subject)
     if user is None and verified.permissions is not None:
@@ -127,7 +127,7 @@ def rebuild_token_users(state: State) -> None:
 def check_identities_unbound(state: State, username: str, identities: tuple[ClientIdentity, ...]) -> Rejected | None:
     """Return a rejection if another user has one of these identities."""
     for each in identities:
-        if (other := state.accounts.bound_user(each)) is not None and other.name != username:
+        if (other := state.accounts.user_of_identity(each)) is not None and other.name != username:
             return Rejected(Reason.IDENTITY_BOUND, each.subject, (other.name,))
     return None
 

@@ -28,7 +28,7 @@ def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
     if command.login and state.sessions.get(caller.consumer) is None:
         login = Caller(caller.principal, command.login)
         return _with_new_session(state, caller, login, leasing.decide_lease(state, command, login))
-    return _with_session_row(state, command, leasing.decide_lease(state, command, caller))
+    return _with_external_session_tracked(state, command, leasing.decide_lease(state, command, caller))
 
 
 def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision:
@@ -45,7 +45,7 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
     earlier = {
         holder: session
         for holder in sorted({command.former, *(span.holder for span in named)})
-        if lineage.precedes(holder, caller.consumer)
+        if lineage.is_older_id_of_same_consumer(holder, caller.consumer)
         and (session := state.sessions.get(holder)) is not None
         and session.live_until_ms > state.now_ms
         and account_of(session.user) == caller.account
@@ -97,10 +97,10 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
     """Handle a lease renewal. For an external session, also postpone the expiry of its row in the session table."""
-    return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
+    return _with_external_session_tracked(state, command, leasing.decide_renew(state, meta, command))
 
 
-def _with_session_row(state: State, command: LeaseMessages | Renew, decided: Decision) -> Decision:
+def _with_external_session_tracked(state: State, command: LeaseMessages | Renew, decided: Decision) -> Decision:
     caller, sessions = command.caller, state.sessions
     if isinstance(decided, Reply) or not is_external(caller.consumer):
         return decided

@@ -13,22 +13,22 @@ _GENERATIONS: Final = 1 << 16
 ATTEMPTS_MAX: Final = _GENERATIONS // 2 - 1  # Generations wrap around, so only this many can be ordered.
 
 
-def derive_prefix(account: str, queue: str, subscription: str) -> bytes:
+def derive_consumer_id_prefix(account: str, queue: str, subscription: str) -> bytes:
     """Return the lineage (shared id prefix) of a consumer. It depends on the user, to prevent hijacking."""
     return sha256(ascii((account, queue, subscription)).encode()).digest()[:_LINEAGE_BYTES]
 
 
-def prefix_of(consumer: bytes) -> bytes:
+def consumer_id_prefix(consumer: bytes) -> bytes:
     """Return the lineage of an id: the prefix that stays the same across reconnects."""
     return consumer[:_LINEAGE_BYTES]
 
 
 def resumed_id_prefix(former: bytes, attempt: int) -> bytes:
     """Return the id prefix (lineage and generation) for an attempt to resume the session `former`."""
-    return prefix_of(former) + ((int.from_bytes(former[_GENERATION]) + attempt) % _GENERATIONS).to_bytes(2)
+    return consumer_id_prefix(former) + ((int.from_bytes(former[_GENERATION]) + attempt) % _GENERATIONS).to_bytes(2)
 
 
-def precedes(earlier: bytes, later: bytes) -> bool:
+def is_older_id_of_same_consumer(earlier: bytes, later: bytes) -> bool:
     """Return whether `earlier` is an older session id of the same consumer as `later`."""
     distance = (int.from_bytes(later[_GENERATION]) - int.from_bytes(earlier[_GENERATION])) % _GENERATIONS
-    return prefix_of(earlier) == prefix_of(later) and 0 < distance <= ATTEMPTS_MAX
+    return consumer_id_prefix(earlier) == consumer_id_prefix(later) and 0 < distance <= ATTEMPTS_MAX

@@ -76,7 +76,7 @@ def _costliest_key_patterns(scopes: Sequence[Scope], vhost: str) -> Iterable[str
     return max(joined, key=lambda keys: sum(keys.values()), default={})
 
 
-class ScopedTopics:
+class TokenTopicPermissions:
     """Topic permissions from a token's scopes, which select exchanges by pattern instead of by exact name."""
 
     __slots__ = ("_found", "_scopes")

@@ -9,7 +9,7 @@ from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSIONS, VhostPermissions
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
-from sybline.state_machine.accounts.scopes import ScopedTopics, merge_scope_patterns, select_scopes
+from sybline.state_machine.accounts.scopes import TokenTopicPermissions, merge_scope_patterns, select_scopes
 from sybline.state_machine.commands import ClientIdentity, PasswordHash, Scope, TokenPermissions
 from sybline.state_machine.permissions.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING
 
@@ -128,5 +128,5 @@ class TokenUser(User):
     def build_grants(self, vhost: int) -> Grants:
         grants, scopes = super().build_grants(vhost), self._scopes_in(vhost)
         if any(each.key != EVERYTHING for each in scopes):
-            grants.topics = ScopedTopics(scopes)
+            grants.topics = TokenTopicPermissions(scopes)
         return grants

@@ -15,7 +15,7 @@ Chunk = TypeVar("Chunk")
 Part: TypeAlias = Callable[[], object]  # Returns a value of bounded size, as long as the state does not change.
 
 
-class LongList(Protocol):
+class DigestibleRows(Protocol):
     """A potentially large list, which state digests read one window at a time."""
 
     def dump(self) -> Any:
@@ -25,15 +25,15 @@ class LongList(Protocol):
         """Return the rows to hash in round `turn` of the replica comparison. Consecutive rounds cover all rows."""
 
 
-Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list in the dump of its owner.
+Expand: TypeAlias = Callable[[DigestibleRows], Any]  # Returns what stands for a list in the dump of its owner.
 
 
-def expand_rows(rows: LongList) -> Any:
-    """Return all rows of a `LongList`, for a full dump."""
+def expand_rows(rows: DigestibleRows) -> Any:
+    """Return all rows of a `DigestibleRows`, for a full dump."""
     return rows.dump()
 
 
-def select_window(
+def select_digest_window(
     chunks: Sequence[Chunk],
     lengths: Iterable[int],
     read: Callable[[Chunk, int], object],

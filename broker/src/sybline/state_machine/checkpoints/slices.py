@@ -13,7 +13,7 @@ from msgspec import Struct, msgpack, structs
 
 from sybline import limits
 from sybline.state_machine.checkpoints import checkpoint
-from sybline.state_machine.checkpoints.rows import Expand, LongList, Part
+from sybline.state_machine.checkpoints.rows import DigestibleRows, Expand, Part
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -55,7 +55,7 @@ def read_slice(state: State, start: Cursor) -> StateSlice:
 
 def _iter_digest_parts(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
     for owner, dump in enumerate(_dump_functions(state, start.owner), start.owner):
-        lists: list[LongList] = []
+        lists: list[DigestibleRows] = []
         yield Cursor(start.turn, owner), partial(_structs_to_tuples, dump(lists.append))
         for number, rows in enumerate(lists, 1):
             if (owner, number) >= (start.owner, start.rows):

@@ -40,7 +40,7 @@ class Declared:
 
     @cached_property
     def type(self) -> QueueType:
-        return TYPES[self.definition.type if self.definitions else legacy_options.read_type(self.declaration)]
+        return TYPES[self.definition.type if self.definitions else legacy_options.read_queue_type(self.declaration)]
 
     @property
     def is_stream(self) -> bool:

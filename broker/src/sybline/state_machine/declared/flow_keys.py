@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from sybline.queue_options import FIELDS, FLOW_OPTIONS, InvalidOption, split_rate
+from sybline.queue_options import FIELDS, FLOW_OPTIONS, InvalidOption, expand_rate_limit_text
 from sybline.queue_options.rates import choose_stricter_rate
 
-FLOW_KEYS: Final = {each.text_name.replace("_", "-"): each for each in FIELDS if each.name in FLOW_OPTIONS}
+FLOW_KEYS: Final = {each.name_without_unit.replace("_", "-"): each for each in FIELDS if each.name in FLOW_OPTIONS}
 FLOW_ARGUMENTS: Final = tuple(f"x-{key}" for key in FLOW_KEYS)
 
 
@@ -22,7 +22,9 @@ def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: 
 
     given = {key: each for key, each in FLOW_KEYS.items() if table.get(prefix + key) is not None}
     try:
-        options = split_rate({each.name: each.normalize(table[prefix + key]) for key, each in given.items()})
+        options = expand_rate_limit_text(
+            {each.name: each.normalize(table[prefix + key]) for key, each in given.items()}
+        )
     except InvalidOption as error:
         raise invalid("rate-period", error) from error
     for key, each in given.items():

@@ -34,7 +34,7 @@ def apply_policy(own: StoredOptions, declaration: bytes, policy: Definition) -> 
     if not policy:
         return own.by_name()
     options, declared = QueueOptions(**own.by_name()), read_declaration(declaration)
-    return _apply_definition(options, declared, policy, has_dead_letter_queue=own.config.dead_letter).specified()
+    return _apply_policy_definition(options, declared, policy, has_dead_letter_queue=own.config.dead_letter).specified()
 
 
 def infer_definition(own: StoredOptions, declaration: bytes, settings: Mapping[str, str]) -> QueueDefinition:
@@ -43,7 +43,7 @@ def infer_definition(own: StoredOptions, declaration: bytes, settings: Mapping[s
     return _infer_definition_cached(own, declaration, defaults)
 
 
-def read_type(declaration: bytes) -> str:
+def read_queue_type(declaration: bytes) -> str:
     """Return the queue type in a declaration."""
     return str(read_declaration(declaration).get(arguments.QUEUE_TYPE, "quorum")) if declaration else ""
 
@@ -59,7 +59,7 @@ def _infer_definition_cached(
     except ValueError:  # Release 0.3.0 validated less. Explicit options keep the effect of such arguments.
         table = {}
     definition = QueueDefinition(
-        type=read_type(declaration),
+        type=read_queue_type(declaration),
         durable=declared.get("durable", True),
         arguments=write_json(table),
         dead_letters=own.config.dead_letter,
@@ -85,7 +85,7 @@ def write_legacy_declaration(definition: QueueDefinition) -> bytes:
     return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 
 
-def _apply_definition(
+def _apply_policy_definition(
     own: QueueOptions, declared: Mapping[str, Any], definition: Definition, *, has_dead_letter_queue: bool
 ) -> QueueOptions:
     """Return the effective options of a queue (V-6). `declared` has its AMQP arguments, if it was declared with any.

@@ -139,7 +139,7 @@ def _option_sources_by_precedence(queue_type: str) -> tuple[_Source, ...]:
         _rabbitmq_overflow,          # overflow, excluded unacked  the queue or the policy states a length limit
         _dead_letter_strategy,       # unroutable dead letters     an argument or the policy gives the exchange
         _argument_options,           # any                         the queue has the `x-` argument
-        _lifted_default_limits,      # lengths                     a default limit would drop under the policy
+        _disable_default_limits,     # lengths                     a default limit would drop under the policy
         _default_limits,             # lengths, attempts           the queue got a default when it was created
     )  # fmt: skip
 
@@ -267,7 +267,7 @@ def _argument_options(definition: QueueDefinition, policy: PolicyKeys, above: Op
     return definition.options_from_arguments
 
 
-def _lifted_default_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+def _disable_default_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Disable the default length limits if a policy sets a length limit and overflow drops messages.
 
     Otherwise a default limit could drop messages before the configured limit is reached.

@@ -66,7 +66,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
         self._put(name, ProducerRow(sequence, now_ms, rejected))
 
-    def remember_part(
+    def record_frame_part(
         self, user: str, part: EnqueuePart, keys: tuple[KeyRejected, ...], index: int, now_ms: int
     ) -> PartEnqueued:
         """Record the sequence number and rejected keys of one part of a split frame, and return its reply (T-10).

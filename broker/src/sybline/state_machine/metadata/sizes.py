@@ -15,7 +15,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.state_machine.checkpoints.rows import Part, select_digest_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 OWN_SIZES: Final = 1 << 31  # Larger than any body size.
@@ -162,7 +162,9 @@ class PerMessageSizes:
 
     def digest_rows(self, turn: int) -> list[Part]:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
-        return select_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
+        return select_digest_window(
+            self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True
+        )
 
     def dump(self) -> list[tuple[int, bytes, int]]:
         """Return the contents in a canonical form, for comparing states."""

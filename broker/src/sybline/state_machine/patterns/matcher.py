@@ -60,11 +60,11 @@ def _check_weight(weight: int, most: int) -> None:
 
 def search(expression: str, name: str) -> bool:
     """Return whether a valid expression matches anywhere in a name."""
-    subject = _Subject(name.encode())
+    subject = _SearchedName(name.encode())
     return bool(_programs[expression].step(subject.everywhere, subject))
 
 
-class _Subject:
+class _SearchedName:
     """The name being searched. In a bit mask of positions, bit N is the position before byte N."""
 
     __slots__ = ("everywhere", "known", "text")
@@ -81,7 +81,7 @@ class _Subject:
         return found
 
 
-_Step: TypeAlias = Callable[[int, _Subject], int]
+_Step: TypeAlias = Callable[[int, _SearchedName], int]
 
 
 class _Program(NamedTuple):
@@ -89,7 +89,7 @@ class _Program(NamedTuple):
     weight: int
 
 
-class _Programs(dict[str, _Program]):
+class _CompiledRegexCache(dict[str, _Program]):
     """A size-limited cache of compiled regexes. Eviction affects only speed, never match results."""
 
     _weight = 0
@@ -107,7 +107,7 @@ class _Programs(dict[str, _Program]):
         return program
 
 
-_programs: Final = _Programs()
+_programs: Final = _CompiledRegexCache()
 
 
 def _estimate_cost(node: Node) -> tuple[int, int]:
@@ -149,7 +149,7 @@ def _compile_node(node: Node, *, is_forward: bool) -> _Step:
             )
 
 
-def _combine_steps(combine: Callable[[Sequence[_Step], int, _Subject], int], steps: Sequence[_Step]) -> _Step:
+def _combine_steps(combine: Callable[[Sequence[_Step], int, _SearchedName], int], steps: Sequence[_Step]) -> _Step:
     return steps[0] if len(steps) == 1 else partial(combine, steps)
 
 
@@ -194,15 +194,15 @@ def _translation_table(members: int) -> bytes:
     return f"{members:0256b}"[::-1].encode()
 
 
-def _match_byte_forward(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_forward(table: bytes, at: int, subject: _SearchedName) -> int:
     return (at & subject.positions_matching(table)) << 1
 
 
-def _match_byte_backward(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_backward(table: bytes, at: int, subject: _SearchedName) -> int:
     return at >> 1 & subject.positions_matching(table)
 
 
-def _match_literal(text: bytes, at: int, subject: _Subject) -> int:
+def _match_literal(text: bytes, at: int, subject: _SearchedName) -> int:
     if at.bit_count() == 1:
         return at << len(text) if subject.text.startswith(text, at.bit_length() - 1) else 0
     if text not in subject.text:
@@ -212,7 +212,7 @@ def _match_literal(text: bytes, at: int, subject: _Subject) -> int:
     return at
 
 
-def _match_byte_run_forward(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_run_forward(table: bytes, at: int, subject: _SearchedName) -> int:
     """Match `[class]*`: return the bit mask of all positions reachable from the positions in `at`.
 
     One integer addition does this, as its carry propagates through consecutive matching bytes.
@@ -221,7 +221,7 @@ def _match_byte_run_forward(table: bytes, at: int, subject: _Subject) -> int:
     return at | ((at & matching) + matching) ^ matching
 
 
-def _match_byte_run_backward(table: bytes, at: int, subject: _Subject) -> int:
+def _match_byte_run_backward(table: bytes, at: int, subject: _SearchedName) -> int:
     runs, length = subject.positions_matching(table), 1
     while runs:
         at |= at >> length & runs
@@ -230,14 +230,14 @@ def _match_byte_run_backward(table: bytes, at: int, subject: _Subject) -> int:
     return at
 
 
-def _match_sequence(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_sequence(steps: Sequence[_Step], at: int, subject: _SearchedName) -> int:
     for step in steps:
         if not (at := step(at, subject)):
             break
     return at
 
 
-def _match_optional_repeats(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_optional_repeats(steps: Sequence[_Step], at: int, subject: _SearchedName) -> int:
     reached = at
     for step in steps:
         if not (at := step(at, subject)):
@@ -246,14 +246,14 @@ def _match_optional_repeats(steps: Sequence[_Step], at: int, subject: _Subject) 
     return reached
 
 
-def _match_alternatives(steps: Sequence[_Step], at: int, subject: _Subject) -> int:
+def _match_alternatives(steps: Sequence[_Step], at: int, subject: _SearchedName) -> int:
     reached = 0
     for step in steps:
         reached |= step(at, subject)
     return reached
 
 
-def _match_unbounded_repeat(body: _Step, identity: object, at: int, subject: _Subject) -> int:
+def _match_unbounded_repeat(body: _Step, identity: object, at: int, subject: _SearchedName) -> int:
     """Match a repeated group. Only newly reached positions are returned, to bound the cost of nested loops."""
     reached = before = subject.known.get(identity, 0)
     while at := at & ~reached:
@@ -263,18 +263,18 @@ def _match_unbounded_repeat(body: _Step, identity: object, at: int, subject: _Su
     return reached ^ before
 
 
-def _look_around(body: _Step, is_negated: bool, at: int, subject: _Subject) -> int:
+def _look_around(body: _Step, is_negated: bool, at: int, subject: _SearchedName) -> int:
     if (found := subject.known.get(body)) is None:
         found = subject.known[body] = body(subject.everywhere, subject)
     return at & ~found if is_negated else at & found
 
 
-def _find_word_boundaries(subject: _Subject) -> int:
+def _find_word_boundaries(subject: _SearchedName) -> int:
     words = subject.positions_matching(_translation_table(WORD))
     return words ^ words << 1
 
 
-def _at_last_line_end(at: int, subject: _Subject) -> int:
+def _at_last_line_end(at: int, subject: _SearchedName) -> int:
     end = 1 << len(subject.text)
     return at & (end | end >> 1 if subject.text.endswith(b"\n") else end)
 

@@ -102,7 +102,7 @@ def _is_counted_quantifier(atom: str) -> bool:
     return atom.startswith("{") and atom.endswith("}")
 
 
-def is_obsolete(expression: str) -> bool:
+def is_valid_only_in_version_4(expression: str) -> bool:
     """Return whether a pattern was valid in state version 4, but is rejected for new policies."""
     return not _accepts(matcher.compile_pattern, expression) and _accepts(compile_pattern, expression)
 

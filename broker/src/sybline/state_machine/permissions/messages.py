@@ -115,7 +115,7 @@ class DeclareReplyQueue(Struct):
     name: str
 
     def check(self, who: Subject) -> Verdict:
-        is_allowed = _is_permitted_reply_name(who, Action.CREATE_QUEUE, self.name) and _may_send_requests(
+        is_allowed = _is_permitted_reply_name(who, Action.CREATE_QUEUE, self.name) and _may_send_rpc_requests(
             who, self.name
         )
         return None if is_allowed else forbidden(Action.CREATE_QUEUE, self.name)
@@ -131,11 +131,11 @@ def _may_use_reply_queue(who: Subject, action: Action, name: str) -> bool:
     queue, bound = who.vhost.queues.get(name), who.vhost.routing.keys.get(name)
     may_reply = not who.grants.keys().isdisjoint(_MESSAGE_ACTIONS)
     if queue is None or queue.subscribers is None or not queue.options.exclusive:
-        is_requester = action not in KEY_ACTIONS and _may_send_requests(who, name)
+        is_requester = action not in KEY_ACTIONS and _may_send_rpc_requests(who, name)
         return queue is None and bound is None and (is_requester or may_reply)
     if action in KEY_ACTIONS:
         return bound == (queue,) and may_reply
-    return queue.subscribers.declared_by == account_of(who.user.name) and _may_send_requests(who, name)
+    return queue.subscribers.declared_by == account_of(who.user.name) and _may_send_rpc_requests(who, name)
 
 
 def _is_permitted_reply_name(who: Subject, action: Action, name: str) -> bool:
@@ -145,6 +145,6 @@ def _is_permitted_reply_name(who: Subject, action: Action, name: str) -> bool:
     return not who.role_denies(action, name) and not who.role_denies(action, ANY)
 
 
-def _may_send_requests(who: Subject, reply_queue: str) -> bool:
+def _may_send_rpc_requests(who: Subject, reply_queue: str) -> bool:
     by_expressions = who.grants.expressions is not None and reply_queue.startswith(_OPEN_TO_EXPRESSIONS)
     return by_expressions or not who.grants.keys().isdisjoint(KEY_ACTIONS)

@@ -125,7 +125,7 @@ def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
         positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, _size_at(queue, moves.key_of(position))) for position in positions])
         # The size of a copy is not at hand. It only serves an estimate, so the queue's average will do.
-        positions = islice(moves.copy_body_positions_between(start, found.end), found.runs_max + 1)
+        positions = islice(moves.duplicate_body_positions_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 

@@ -26,12 +26,12 @@ from sybline.state_machine.streams.segments import IndexPage
 from sybline.util.ranges import Range, join_ranges, parts_outside
 
 
-def list_ids(queue: Queue, bodies: Range) -> list[Range]:
+def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
     """Return the id ranges of the messages with bodies in this range, excluding a stream's retained messages."""
     return [(first := queue.moves.message_id_of(key), first + end - key) for key, end in _find_keys(queue, *bodies)]
 
 
-def list_offsets(history: StreamHistory, bodies: Range) -> list[Range]:
+def stream_offsets_in_log_range(history: StreamHistory, bodies: Range) -> list[Range]:
     """Return the offset ranges of the stream messages whose log positions are in `bodies`. This may read the disk."""
     found = []
     for start, end in parts_outside(history.discarded, *bodies):

@@ -44,7 +44,10 @@ def recompute_options(state: State, queue: Queue) -> None:
 
 
 def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
-    """Apply the matching policies, and return the estimated work, including option changes and dead-letter moves."""
+    """Apply the matching policies to a queue.
+
+    Return the estimated CPU cost, in steps, of matching, changing options and moving dead letters.
+    """
     declared = upgrade_declaration(state, queue.declared)
     matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     if matched == queue.policies and declared is queue.declared:

@@ -43,7 +43,7 @@ def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b
     With `holder`, only the messages that this consumer leases are yielded.
     """
     leased = ((span, LEASED) for span in queue.leased.overlapping(after + 1, END) if span.holder == holder)
-    for span, state in leased if holder else _merge_all(queue, after + 1):
+    for span, state in leased if holder else _merge_ranges_of_all_states(queue, after + 1):
         for key in range(max(span.key, after + 1), span.end):
             moved = queue.moves.get(key)
             expiry = None if queue.marked is None else queue.marked.expiries.at(key)
@@ -62,7 +62,7 @@ def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b
             )
 
 
-def _merge_all(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
+def _merge_ranges_of_all_states(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
     lists: list[tuple[Iterator[MessageRange], str]] = [
         (queue.leased.overlapping(start, END), LEASED),
         (queue.delayed.overlapping(start, END), DELAYED),

@@ -227,7 +227,7 @@ class Queue(QueueMessages):
         self.options = options
         # Unmarked messages need no rule but the limits.
         self.is_plain = options == DEFAULT_FEATURES and self.history is None
-        self.exclude_leased(excludes=options.limits_exclude_unacked)
+        self.exclude_leased_from_usage(excludes=options.limits_exclude_unacked)
 
     @property
     def has_dead_letter_target(self) -> bool:
@@ -426,7 +426,7 @@ class Queue(QueueMessages):
         queue.holdings = {consumer: ConsumerLeases(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
             queue.holdings[span.holder].add(span)
-        queue.exclude_leased(excludes=saved.features.limits_exclude_unacked)
+        queue.exclude_leased_from_usage(excludes=saved.features.limits_exclude_unacked)
         queue.parked_bytes = sum(queue.body_bytes(each.key, each.count, each.size_bytes) for each in queue.parked.spans)
         if saved.history is not None:
             queue._load_history(saved.history, reader)

@@ -91,7 +91,7 @@ class AccountReads:
 
     def is_bound(self, identity: ClientIdentity) -> bool:
         """Return whether a JWT or certificate identity is bound to a stored user."""
-        return self._state.accounts.bound_user(identity) is not None
+        return self._state.accounts.user_of_identity(identity) is not None
 
     def check_login(self, login: VerifiedLogin, *, needs_permissions: bool = False) -> Rejected | None:
         """Return a rejection unless an identity could log in now."""
@@ -121,7 +121,7 @@ class AccountReads:
         """
         return self._state.outside.next_session_start_ms(self._state.now_ms)
 
-    def password_caller(self, credential: Credential) -> Caller | None:
+    def caller_for_password_auth(self, credential: Credential) -> Caller | None:
         """Return the user and session id for requests that carry a password instead of a token.
 
         The id is one of a fixed number of candidates per user. Return None if all of them are revoked.

@@ -416,7 +416,7 @@ class StateReads:
             session = self._state.sessions.get(consumer)
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
 
-    def find_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
+    def existing_message_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
         """Return those of the given message ids that are in a queue."""
         found = self._state.queues.get(queue)
         return (

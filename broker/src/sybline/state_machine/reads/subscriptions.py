@@ -87,14 +87,14 @@ class SubscriptionReads:
         members = ((process, self.member_of_process(process)) for process in self._state.subscribing)
         return {process: member for process, member in members if member is not None}
 
-    def lock_holder(self, queue: QueueKey) -> bytes:
+    def exclusive_holder(self, queue: QueueKey) -> bytes:
         """Return the session of the connection or consumer that holds a queue exclusively, or b"" (F-11, F-13)."""
         sole = next(iter(self.subscribed_consumers(queue))) if self.has_exclusive_consumer(queue) else b""
         return self.owning_connection(queue) or sole
 
-    def locked_queues(self, process: bytes) -> list[QueueKey]:
+    def exclusively_held_queues(self, process: bytes) -> list[QueueKey]:
         """Return the queues that a connection or consumer of this broker process holds exclusively."""
-        return [each.key for each in self._state.queues.values() if self.lock_holder(each.key).endswith(process)]
+        return [each.key for each in self._state.queues.values() if self.exclusive_holder(each.key).endswith(process)]
 
     def leased_keys(self, queue: QueueKey, consumer: bytes) -> Collection[int]:
         """Return the first sort key of each range of a consumer's unacked messages.

@@ -46,7 +46,7 @@ class VhostUsage(Struct, frozen=True):
     connections: int
     queues: int
     body_bytes: int  # With the counted headers.
-    share: int  # See `shares.used_share`.
+    share: int  # See `shares.highest_limit_usage_percent`.
 
 
 class VhostReads:
@@ -82,7 +82,10 @@ class VhostReads:
         """Return the usage that counts toward the limits."""
         connections = self._state.sessions.connection_counts[self.number]
         return VhostUsage(
-            connections, len(self._vhost.queues), self._vhost.stored.bytes, shares.used_share(self._state, self._vhost)
+            connections,
+            len(self._vhost.queues),
+            self._vhost.stored.bytes,
+            shares.highest_limit_usage_percent(self._state, self._vhost),
         )
 
     def owners(self) -> dict[str, Owner]:
@@ -113,7 +116,7 @@ class VhostReads:
         return self._vhost.policies.match_cost(exchange, EXCHANGE)
 
     @property
-    def has_stale_queues(self) -> bool:
+    def has_pending_policy_changes(self) -> bool:
         """Return whether a policy change has yet to be applied to some queues."""
         return bool(self._vhost.stale_queues)
 
@@ -156,9 +159,11 @@ class VhostReads:
         queues = self._vhost.route(exchange, routing_key, headers)
         return None if queues is None else tuple([queue.key for queue in queues])
 
-    def run_cost(self, routing_key: str, exchange: str, headers: bytes = b"", *, is_marked: bool) -> int:
+    def enqueue_cost_per_run(self, routing_key: str, exchange: str, headers: bytes = b"", *, is_marked: bool) -> int:
         """Estimate the work of storing one run of consecutive messages on this route; see `limits.PUBLISH_COST_MAX`."""
-        return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
+        return publishing.enqueue_cost_per_run(
+            self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked
+        )
 
     def routing_cost(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
         """Estimate the CPU cost of routing a key, which is 0 for the default exchange (R-7)."""

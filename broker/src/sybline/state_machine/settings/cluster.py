@@ -15,7 +15,7 @@ from sybline.state_machine.vhosts import policy_admin
 
 def decide_adopt_settings(state: State, _meta: Meta, command: AdoptSettings) -> Decision:
     """Handle AdoptSettings, which copies values from the leader's configuration into the cluster settings."""
-    return _decide_settings_change(state, state.settings.with_adopted(command.values))
+    return _decide_settings_change(state, state.settings.with_leader_settings(command.values))
 
 
 def decide_choose_settings(state: State, _meta: Meta, command: ChooseSettings) -> Decision:

@@ -18,7 +18,7 @@ class CommonSettings(Struct, frozen=True):
     adopted: Mapping[str, str] = {}  # Adopted by a leader from its own configuration.
     chosen: Mapping[str, str] = {}  # Set by an administrator. They override the adopted values.
 
-    def with_adopted(self, values: Pairs) -> "CommonSettings":
+    def with_leader_settings(self, values: Pairs) -> "CommonSettings":
         """Return the settings updated with `values` from the leader's configuration.
 
         Administrator overrides are kept.

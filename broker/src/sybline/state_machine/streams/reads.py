@@ -88,9 +88,9 @@ class StreamView:
         """Return the stored offset of a named reader."""
         return self._history.readers.get(name)
 
-    def is_reader_vacant(self, reader: NamedReader, now_ms: int) -> bool:
+    def can_take_over_reader(self, reader: NamedReader, now_ms: int) -> bool:
         """Return whether a standby may take over a named reader. `now_ms` is the log time."""
-        return rules.is_reader_vacant(self._state, reader, max(now_ms, self._state.now_ms))
+        return rules.can_take_over_reader(self._state, reader, max(now_ms, self._state.now_ms))
 
     def readers(self) -> Iterator[ReaderStats]:
         """Yield the named readers, in the order of their creation."""
@@ -129,10 +129,10 @@ class StreamReads:
 
     @property
     def stream_appends(self) -> int:
-        """Return a local counter of appends to any stream, for use with `grown_streams`."""
+        """Return a local counter of appends to any stream, for use with `streams_appended_since`."""
         return self._state.stream_appends
 
-    def grown_streams(self, since: int) -> set[int] | None:
+    def streams_appended_since(self, since: int) -> set[int] | None:
         """Return the streams appended to since `stream_appends` returned `since`.
 
         Return None if the bounded history of appends no longer reaches back that far.
@@ -174,7 +174,7 @@ class StreamReads:
 
     def needs_low_disk_cap_change(self, *, is_held: bool) -> bool:
         """Return whether any stream still needs its low-disk size cap set (`is_held`) or lifted."""
-        return bool(rules.streams_needing_cap_change(self._state, is_held=is_held))
+        return bool(rules.streams_needing_low_disk_cap_change(self._state, is_held=is_held))
 
     # --- repairs ---
     def missing_index_pages(self, stored: Container[int]) -> list[IndexPage]:

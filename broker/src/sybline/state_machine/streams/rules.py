@@ -29,7 +29,7 @@ from sybline.state_machine.queues import options
 from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.groups import group_number
+from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply
@@ -74,7 +74,7 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
         return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
     offset = (known or command).offset
     if command.replaces is not None:
-        if known is None or lineage.prefix_of(known.holder) != command.replaces:
+        if known is None or lineage.consumer_id_prefix(known.holder) != command.replaces:
             return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
         offset = max(offset, command.offset)
     put = _decide_put_reader(
@@ -100,7 +100,9 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
         return Done(changed=False)
     if (known := history.readers.get(command.name)) is None or known.holder != command.holder:
         return Done(changed=False)
-    released = lineage.prefix_of(known.holder) + (state.now_ms + command.linger_ms).to_bytes(_VACANT_FROM_BYTES)
+    released = lineage.consumer_id_prefix(known.holder) + (state.now_ms + command.linger_ms).to_bytes(
+        _VACANT_FROM_BYTES
+    )
 
     def change() -> AnyReply:
         stream.mark_dirty()
@@ -110,13 +112,13 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
     return change
 
 
-def is_reader_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
+def can_take_over_reader(state: State, reader: NamedReader, now_ms: int) -> bool:
     """Return whether a standby consumer may take over a named reader.
 
     It may once the active consumer has released the reader and its time to resume has passed, or once no broker process
     renews the reader and it has not been updated for SUBSCRIPTION_MS (T-13).
     """
-    vacant_from = reader.holder.removeprefix(lineage.prefix_of(reader.holder))
+    vacant_from = reader.holder.removeprefix(lineage.consumer_id_prefix(reader.holder))
     if len(vacant_from) == _VACANT_FROM_BYTES:
         return int.from_bytes(vacant_from) <= now_ms
     # No member renews a reader that polls, or one that was reset.
@@ -224,7 +226,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
         if target.holds_position(each.position):  # A queue never holds a message twice (P-6).
             target.counters.merged += 1
             continue
-        marks = MessageAttributes(0, each.priority, group_number(each.group), None, each.header_bytes)
+        marks = MessageAttributes(0, each.priority, hash_group_name(each.group), None, each.header_bytes)
         moving.append_moved_message(state, target, each.position, each.size_bytes, marks, None)
         if target.options.keeps_routing_keys:
             target.keys_kept_from = max(target.keys_kept_from, each.position + 1)
@@ -269,7 +271,7 @@ def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods)
 
 
 # --- low disk space ---
-def streams_needing_cap_change(state: State, *, is_held: bool) -> list[Queue]:
+def streams_needing_low_disk_cap_change(state: State, *, is_held: bool) -> list[Queue]:
     """Return the streams whose low-disk size cap must be set (`is_held`) or lifted."""
     if is_held:
         return [each for each in state.streams.values() if may_grow(state, each)]
@@ -278,7 +280,7 @@ def streams_needing_cap_change(state: State, *, is_held: bool) -> list[Queue]:
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
     """Handle HoldStreams, which caps growing streams at their current size on low disk space, or lifts the caps."""
-    streams = streams_needing_cap_change(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
+    streams = streams_needing_low_disk_cap_change(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
 
     def change() -> AnyReply:
         for stream in streams:

@@ -55,7 +55,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             else:
                 subscriptions.expire_subscriptions_and_queues(state)
                 ttl.expire_due(state)
-            storing.release_due(state)
+            storing.enqueue_due_messages(state)
             retention.enforce_retention(state)
         for step in steps:
             if left <= 0:

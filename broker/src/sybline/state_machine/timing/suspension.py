@@ -16,7 +16,7 @@ from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 
 
-class Expiring(NamedTuple):
+class ExpiringMessageCount(NamedTuple):
     """The messages of a queue that are about to be deleted or dead-lettered."""
 
     vhost: str  # It is empty for the default one.
@@ -58,7 +58,7 @@ class ExpiryReads:
         queue = self._state.numbers[number]
         return bool(queue.options.expires_ms) or (queue.expiry_due_ms(), queue.trim_due_ms()) != (None, None)
 
-    def count_expiring(self, number: int, wall_ms: int) -> list[Expiring]:
+    def count_expiring(self, number: int, wall_ms: int) -> list[ExpiringMessageCount]:
         """Count the messages that would expire by `wall_ms` if expiry were not suspended.
 
         A message counts once, even if several of TTL, queue expiry and retention apply.
@@ -76,4 +76,6 @@ class ExpiryReads:
         if queue.options.expires_ms:
             counts["queue expiry"] = queue.total - sum(counts.values())
         vhost = self._state.vhosts[queue.vhost].name
-        return [Expiring(vhost, queue.name, cause, messages) for cause, messages in counts.items() if messages]
+        return [
+            ExpiringMessageCount(vhost, queue.name, cause, messages) for cause, messages in counts.items() if messages
+        ]

@@ -27,7 +27,7 @@ def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
         yield ChangeBatch(batch.caller, batch.commands[first : first + CHANGES_PER_SLICE])
 
 
-def check_slice(
+def validate_changes(
     state: State, meta: Meta, batch: ChangeBatch, *, decide: Callable[[State, Meta, AnyCommand], Decision]
 ) -> Done | Rejected:
     """Validate each change against the current state, independently of the others, without applying any."""

@@ -100,6 +100,6 @@ OWNED_ROLES: Final = SharedLimit(
 ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)
 
 
-def used_share(state: State, vhost: Vhost) -> int:
+def highest_limit_usage_percent(state: State, vhost: Vhost) -> int:
     """Return a virtual host's highest usage of any cluster-wide limit, as a percentage rounded down."""
     return max([100 * each.used(state, vhost) // each.most() for each in ALL])

@@ -136,7 +136,10 @@ class Vhost:
         return VhostPages(self.number, self.name, self.settings, self.is_deleted, self.stale_queues, *tables)
 
     def load(self, saved: VhostPages, reader: PageReader) -> None:
-        """Fill the tables, after the queues were added."""
+        """Restore settings, policies, owners and (except in the default virtual host) bindings from a checkpoint.
+
+        Load the queues first.
+        """
         self.settings, self.is_deleted, self.stale_queues = saved.settings, saved.is_deleted, saved.stale_queues
         self.policies.load(saved.policies, reader)
         self.owners.load(saved.claims, reader, _owners_decoder.decode)
@@ -144,7 +147,7 @@ class Vhost:
             self.load_bindings(saved.routing, saved.exchanges, reader)
 
     def load_bindings(self, routing: bytes, exchanges: bytes, reader: PageReader) -> None:
-        """Fill the tables of routing keys and exchanges, after the queues were added."""
+        """Restore routing keys, exchanges and their bindings from a checkpoint. Load the queues first."""
         self.routing = Routing.load_pages(routing, reader, self.queues)
         self.exchanges.load(exchanges, reader)
 

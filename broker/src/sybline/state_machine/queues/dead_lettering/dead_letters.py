@@ -14,8 +14,8 @@ from sybline.state_machine.queues.dead_lettering import passing
 from sybline.state_machine.queues.dead_lettering.moving import (
     blocking_events,
     move_dead_letters,
-    moves_left,
     planning_cost,
+    remaining_dead_letter_budget,
 )
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, TICK, Causes
 from sybline.state_machine.queues.queue import Queue
@@ -36,13 +36,17 @@ def dead_letter_or_drop(state: State, queue: Queue, span: MessageRange, reason: 
 def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Move messages to the queue's dead-letter target. Those that cannot move yet wait in the queue, in order."""
     is_first = not queue.parked.has_main_fifo_messages
-    moved = move_dead_letters(state, queue, span, reason, min(span.count, moves_left(state, queue))) if is_first else 0
+    moved = (
+        move_dead_letters(state, queue, span, reason, min(span.count, remaining_dead_letter_budget(state, queue)))
+        if is_first
+        else 0
+    )
     if moved == span.count:
         return
     span.drop_first(moved)
     removal.park(state, queue, span, reason)
     if is_first and state.version >= versions.DEAD_LETTER_LANES:
-        _drain_parked_fifo(state, queue, moves_left(state, queue))
+        _drain_parked_fifo(state, queue, remaining_dead_letter_budget(state, queue))
     if is_first or (state.version < versions.WAIT_LISTS and queue.number not in state.unparking):
         register_dead_letter_waits(state, queue)
 
@@ -64,7 +68,7 @@ def register_dead_letter_waits(state: State, queue: Queue) -> None:
         return
     causes: Causes = ()
     if (first := queue.parked.first()) is not None:
-        causes = (moves_left(state, queue) and blocking_events(state, queue, first)) or (TICK,)
+        causes = (remaining_dead_letter_budget(state, queue) and blocking_events(state, queue, first)) or (TICK,)
         if ROUTES in causes:
             state.moved_dead_letters += planning_cost(state, queue, first.span.key)
             causes += () if passing.find_lane(state, queue, first.span.key) is None else (TICK,)
@@ -99,7 +103,11 @@ def unpark(state: State, queue: Queue, budget: int) -> int:
     Return how much of `budget`, a number of message moves, was used.
     """
     state.overflowed.pop(queue, None)
-    budget = budget if state.version < versions.SHARED_MOVE_BUDGET else min(budget, moves_left(state, queue))
+    budget = (
+        budget
+        if state.version < versions.SHARED_MOVE_BUDGET
+        else min(budget, remaining_dead_letter_budget(state, queue))
+    )
     used = 0
     if queue.parked.lanes is not None:
         for cause in queue.parked.lanes.awaited_events():

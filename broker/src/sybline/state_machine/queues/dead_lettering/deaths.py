@@ -44,8 +44,8 @@ class DeadLetterInfo(Stored, frozen=True):
         **dict.fromkeys(("has_copies", "copied_to"), versions.COPIES_TRAVEL_TOGETHER),
     }
 
-    def copied_to_including(self, queue: str) -> tuple[str, ...]:
-        """Return the queues that the message reached on routes with CC or BCC keys, adding `queue` if it is one."""
+    def cc_routed_queues_including(self, queue: str) -> tuple[str, ...]:
+        """Return `copied_to`, with `queue` prepended if it is missing and the last dead-lettering used CC or BCC."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to
 

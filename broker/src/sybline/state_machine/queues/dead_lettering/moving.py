@@ -25,7 +25,7 @@ PLANNED_PER_MOVE: Final = 10  # Looking at this many targets, routing steps or k
 _AWAITED_TARGETS_MAX: Final = 8  # If any of several full queues would do, a dead letter waits for this many.
 
 
-class _Plan(NamedTuple):
+class _MovePlan(NamedTuple):
     """The planned outcome of moving a dead letter now."""
 
     waits_for: Causes = ()  # It is empty if the message can leave.
@@ -34,7 +34,7 @@ class _Plan(NamedTuple):
     has_route: bool = True
 
 
-def moves_left(state: State, queue: Queue) -> int:
+def remaining_dead_letter_budget(state: State, queue: Queue) -> int:
     """Return how many more messages may be dead-lettered while the current log entry is applied.
 
     Before state version 4, the limit applies per dead-letter queue, and counts the messages that this log entry has
@@ -77,7 +77,7 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
         route = queue.options.dead_letter_exchange, dead_letter_routes.dead_letter_routing_key(state, queue, key) or ""
         has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
-    copied_to = () if earlier is None else earlier.copied_to_including(queue.name)
+    copied_to = () if earlier is None else earlier.cc_routed_queues_including(queue.name)
     return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to)
 
 
@@ -90,7 +90,8 @@ def move_dead_letters(
     if target is None:
         for key in range(span.key, span.key + messages):
             if not (
-                moves_left(state, queue) and _route_dead_letter(state, queue, span, key, reason, is_parked=is_parked)
+                remaining_dead_letter_budget(state, queue)
+                and _route_dead_letter(state, queue, span, key, reason, is_parked=is_parked)
             ):
                 break
             moved += 1
@@ -145,13 +146,13 @@ def _route_dead_letter(
     return True
 
 
-def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _Plan:
+def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _MovePlan:
     routed = dead_letter_routes.target_queues(state, queue, key)
     if routed is None:
-        return _Plan((ROUTING_KEYS,))
+        return _MovePlan((ROUTING_KEYS,))
     if not routed:
         may_drop = queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters
-        return _Plan(() if may_drop else (ROUTES,), has_route=False)
+        return _MovePlan(() if may_drop else (ROUTES,), has_route=False)
     takers, skippers = [], []
     for each in routed:
         if dead_letter_info.closes_cycle(each.name):
@@ -161,13 +162,13 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
         elif each.options.skips_dead_letters_when_full:
             skippers.append(each)
         else:
-            return _Plan((ROUTES, each.number))
+            return _MovePlan((ROUTES, each.number))
     if skippers and not takers:
-        return _Plan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
-    return _Plan(_ordering_wait_conditions(state, queue, key, takers), tuple(takers), tuple(skippers))
+        return _MovePlan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
+    return _MovePlan(_events_awaited_to_keep_order(state, queue, key, takers), tuple(takers), tuple(skippers))
 
 
-def _ordering_wait_conditions(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
+def _events_awaited_to_keep_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
     """Return the events that a dead letter must wait for so that it does not overtake earlier ones (D-11)."""
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:
@@ -234,6 +235,6 @@ def append_moved_message(
     # The record comes first, because a full target may drop this very message, and then removes its record too.
     target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
     if marks is UNMARKED and target.is_plain:
-        target.append_plain(key, 1, size_bytes, state.now_ms)
+        target.append_without_delivery_options(key, 1, size_bytes, state.now_ms)
     else:
         overflow.store_and_drop_excess(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)

@@ -30,7 +30,7 @@ def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
 def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budget: int) -> int:
     """Move the first parked range to its per-route lane if it is blocked, and return the budget used."""
     span = first.span
-    route = find_lane(state, queue, span.key) if moving.moves_left(state, queue) else None
+    route = find_lane(state, queue, span.key) if moving.remaining_dead_letter_budget(state, queue) else None
     if route is None or ROUTES not in (causes := moving.blocking_events(state, queue, first)):
         return 0
     most = min(span.count, budget * moving.PLANNED_PER_MOVE)
@@ -46,7 +46,11 @@ def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budg
 def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
     """Retry the lanes whose awaited event has occurred, and return the budget used."""
     used = 0
-    while used < budget and moving.moves_left(state, queue) and (lanes := queue.parked.lanes) is not None:
+    while (
+        used < budget
+        and moving.remaining_dead_letter_budget(state, queue)
+        and (lanes := queue.parked.lanes) is not None
+    ):
         if (route := lanes.next_due()) is None or (first := queue.parked.first(route)) is None:
             break
         span, causes = first.span, moving.blocking_events(state, queue, first)

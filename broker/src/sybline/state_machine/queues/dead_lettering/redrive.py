@@ -56,7 +56,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
         total = before.count + moved
         if command.idempotency_key and moved:
             user, key = state.accounts.dedup_namespace_of(command.caller), command.idempotency_key
-            state.idempotency.store(user, key, _digest(command), total, state.now_ms)
+            state.idempotency.store(user, key, _hash_source_and_target(command), total, state.now_ms)
         return Moved(total)
 
     return change
@@ -77,13 +77,13 @@ def count_already_moved(state: State, command: Redrive) -> Moved | Rejected:
     if not command.idempotency_key:
         return Moved(0)
     scope = state.accounts.dedup_namespace_of(command.caller)
-    found = state.idempotency.find(scope, command.idempotency_key, _digest(command), state.now_ms)
+    found = state.idempotency.find(scope, command.idempotency_key, _hash_source_and_target(command), state.now_ms)
     if found is None:
         found = shares.IDEMPOTENCY_KEYS.check(state, command.caller)
     return found if isinstance(found, Rejected) else Moved(found or 0)
 
 
-def _digest(command: Redrive) -> bytes:
+def _hash_source_and_target(command: Redrive) -> bytes:
     """Hash the source and target queue, which must be equal in all redrives with the same idempotency key."""
     return hashlib.sha256(f"redrive {command.queue} {command.target}".encode()).digest()
 
@@ -101,7 +101,7 @@ def _redrive_by_ids(state: State, source: Queue, command: Redrive, amount: int) 
         target = state.vhosts[source.vhost].queues.get(_target_name(source, span.key, command.target))
         if target is None or target is source:
             continue
-        moved += _transfer(state, source, target, span)
+        moved += _move_until_target_full(state, source, target, span)
     return moved
 
 
@@ -110,7 +110,7 @@ def _first_ready(source: Queue) -> MessageRange:
     return next(source.levels[0].in_order())
 
 
-def _transfer(state: State, source: Queue, target: Queue, span: MessageRange) -> int:
+def _move_until_target_full(state: State, source: Queue, target: Queue, span: MessageRange) -> int:
     """Move ready messages from the front of a range until the target is full, and return how many."""
     moved = 0
     while moved < span.count and move_to_target(state, source, target, span.key + moved, span.size_bytes, None):
@@ -141,7 +141,7 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
         if queue is None:
             break
         first.count = asked
-        gone = _transfer(state, source, queue, first)
+        gone = _move_until_target_full(state, source, queue, first)
         moved += gone
         if gone < asked:
             break  # The target is full.

@@ -34,7 +34,7 @@ def retry_woken_queues(state: State) -> None:
         if (target := state.numbers.get(cause)) is not None and _is_full_and_cannot_drop(target):
             del waits.woken[cause]  # The others keep their places until there is room again.
             continue
-        if not moving.moves_left(state, state.numbers[next(iter(waits.lists[cause]))]):
+        if not moving.remaining_dead_letter_budget(state, state.numbers[next(iter(waits.lists[cause]))]):
             return
         queue, moved_before = state.numbers[waits.next_woken_queue(cause)], state.moved_dead_letters
         queue.parked.wake(cause)

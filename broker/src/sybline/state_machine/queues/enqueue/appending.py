@@ -18,7 +18,7 @@ from sybline.state_machine.queues.enqueue import storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts_all_headers, header_counting_threshold
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.groups import group_number
+from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import Rejected
@@ -81,7 +81,7 @@ def _find_route(state: State, command: Enqueue) -> _Route | None:
     return _Route(caller.user, scope, vhost, key, queues, takes_turns, uncounted)
 
 
-class Appender:
+class FastPathAppender:
     """Collects consecutive publishes of an entry with the same route and options, and stores them together."""
 
     __slots__ = (
@@ -122,7 +122,7 @@ class Appender:
             if frame.delivery_options:
                 options = frame.delivery_options[0]
                 if route.takes_turns and options.group and run.count == 1:
-                    options, group = structs.replace(options, group=""), group_number(options.group)
+                    options, group = structs.replace(options, group=""), hash_group_name(options.group)
             if route.uncounted_header_bytes is not None and (sets := frame.headers.sets):
                 if len(sets) > 1:
                     return False
@@ -170,7 +170,7 @@ class Appender:
             return
         runs, self._runs = self._runs, []
         groups, self._groups = self._groups, []
-        group = groups[0] if groups else group_number(options.group)
+        group = groups[0] if groups else hash_group_name(options.group)
         if groups and groups.count(group) == len(groups):
             groups = []
         marks = measured = MessageAttributes(
@@ -186,7 +186,7 @@ class Appender:
             own_groups, groups = groups[:count], groups[count:]
             for queue in route.queues:
                 if queue.is_plain and is_unmarked:
-                    queue.append_plain(position, count, size_bytes, state.now_ms, own_sizes)
+                    queue.append_without_delivery_options(position, count, size_bytes, state.now_ms, own_sizes)
                 else:
                     kept = measured if measured is marks or counts_all_headers(queue) else marks
                     span = MessageRange(position, count, size_bytes, 0)

@@ -7,7 +7,7 @@ from itertools import accumulate
 from sybline.state_machine import versions
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
-from sybline.state_machine.queues.enqueue.parts import Part, load_of
+from sybline.state_machine.queues.enqueue.parts import Part, count_messages_and_bytes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
@@ -36,14 +36,14 @@ class _PrefixSums:
 
     def __init__(self, parts: Sequence[Part]) -> None:
         self._parts = parts
-        self._before = list(accumulate((load_of((part,)) for part in parts), initial=NO_LOAD))
+        self._before = list(accumulate((count_messages_and_bytes((part,)) for part in parts), initial=NO_LOAD))
         self._firsts = [load.messages for load in self._before]
         self.messages = self._firsts[-1]
 
     def load(self, messages: int) -> Load:
         at = bisect_right(self._firsts, messages) - 1
         rest = messages - self._firsts[at]
-        return self._before[at] + load_of((self._parts[at].head(rest),)) if rest else self._before[at]
+        return self._before[at] + count_messages_and_bytes((self._parts[at].head(rest),)) if rest else self._before[at]
 
 
 def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:

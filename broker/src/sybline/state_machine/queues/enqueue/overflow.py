@@ -80,7 +80,7 @@ def _outgoing_dead_letter_usage(state: State, queue: Queue) -> tuple[int, int]:
     return queue.parked.messages, queue.parked_bytes
 
 
-def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
+def _excess_over_limits(state: State, queue: Queue, load: Load) -> tuple[int, int]:
     """Return by how many messages and bytes the incoming `load` would exceed the queue's limits.
 
     The result is at most the size of `load`, even if the queue is already above a lowered limit (Q-9). This bounds how
@@ -97,7 +97,7 @@ def can_accept(state: State, queue: Queue, load: Load, *, is_move: bool = False)
     """Return whether the incoming messages fit, possibly after drops. The overflow mode `skip` never rejects."""
     if queue.options.overflow == "skip":
         return True
-    over, over_bytes = _excess(state, queue, load)
+    over, over_bytes = _excess_over_limits(state, queue, load)
     if over <= 0 and over_bytes <= 0:
         return True
     if queue.options.overflow != "drop_oldest" or (drop := _plan_drop(state, queue, load, over, over_bytes)) is None:
@@ -179,7 +179,11 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
     if not targets:
         return targets is None or key == END or queue.options.drop_unroutable_dead_letters
     load = Load(leaving + messages, leaving_bytes + body_bytes)
-    return all(max(_excess(state, each, load)) <= 0 for each in targets if _blocks_dead_letters_when_full(state, each))
+    return all(
+        max(_excess_over_limits(state, each, load)) <= 0
+        for each in targets
+        if _blocks_dead_letters_when_full(state, each)
+    )
 
 
 def _blocks_dead_letters_when_full(state: State, target: Queue) -> bool:
@@ -231,7 +235,7 @@ def store_and_drop_excess(
         marks = marks._replace(ttl_ms=limits.TTL_MS_MIN)  # Its consumers need a commit to lease the messages.
     elif queue.options.overflow == "drop_oldest":
         body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
-        over, over_bytes = _excess(state, queue, Load(span.count, body_bytes))
+        over, over_bytes = _excess_over_limits(state, queue, Load(span.count, body_bytes))
     last_key = queue.last_key
     storing.store_messages(state, queue, span, own_sizes, marks, due_ms)
     if over <= 0 and over_bytes <= 0:

@@ -25,7 +25,7 @@ from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.enqueue.overflow import Load
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.routing.destinations import Destinations
-from sybline.state_machine.queues.structures.groups import group_number
+from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
@@ -56,7 +56,7 @@ class Part(NamedTuple):
             yield from ((len(list(same)), size_bytes) for size_bytes, same in groupby(self.own_sizes))
 
 
-def load_of(parts: Iterable[Part]) -> Load:
+def count_messages_and_bytes(parts: Iterable[Part]) -> Load:
     """Return the message count and bytes that these parts add to each of their queues."""
     messages = body_bytes = largest_bytes = scheduled = scheduled_bytes = 0
     for run, own_sizes, _, due_ms, _ in parts:
@@ -72,7 +72,7 @@ def load_of(parts: Iterable[Part]) -> Load:
 
 
 # --- reading ---
-def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
+def split_frame_into_parts(state: State, command: EnqueueFrame) -> list[Part]:
     """Split a published batch into `Part`s. Raise ValueError if it is malformed."""
     own_sizes = _read_per_message_sizes(command)
     if not command.delivery_options:
@@ -186,7 +186,7 @@ def store_parts(
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
     vhost = state.vhost_of(destinations.command.caller)
-    if parts and parts[0].due_ms and not first and _try_schedule_delay_only(state, destinations, parts, position):
+    if parts and parts[0].due_ms and not first and _try_store_delayed_fast_path(state, destinations, parts, position):
         return []
     keys = destinations.command.routing_keys
     is_moved = type(destinations.command) is EnqueueMoved  # They can wait at their source, so they push out nothing.
@@ -210,24 +210,26 @@ def store_parts(
                 )
                 if taken < messages:
                     skips.setdefault((number, queue), before + taken)
-                    _count_skips(state, destinations.command, queue, messages - taken, taken)
+                    _record_skipped_or_rejected(state, destinations.command, queue, messages - taken, taken)
                 if not taken:
                     continue
             sizes = own_sizes if own_sizes is None or taken == run.count else own_sizes[:taken]
             if queue.is_plain and delivery_options is NO_DELIVERY_OPTIONS and not header_bytes:
-                queue.append_plain(position, taken, run.size_bytes, state.now_ms, sizes)
+                queue.append_without_delivery_options(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
                 kept = MessageAttributes(
                     delivery_options.ttl_ms,
                     delivery_options.priority,
-                    group_number(delivery_options.group),
+                    hash_group_name(delivery_options.group),
                     keys[number],
                     header_bytes,
                 )
                 if counts_all_headers(queue) and isinstance(command := destinations.command, EnqueueFrame):
                     measured = measured or with_header_sizes([*parts], command.headers, 0)
                     kept = kept._replace(header_bytes=measured[at].header_bytes)
-                if number in destinations.headers and _needs_keys_from_log(state, queue, destinations.headers[number]):
+                if number in destinations.headers and _needs_cc_keys_from_log(
+                    state, queue, destinations.headers[number]
+                ):
                     queue.mark_dirty()
                     queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
                 overflow.store_and_drop_excess(
@@ -238,7 +240,7 @@ def store_parts(
     return [KeyRejected(number, Rejected(Reason.SKIPPED, queue.name), took) for (number, queue), took in skips.items()]
 
 
-def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
+def _record_skipped_or_rejected(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
     """Count messages that a full queue did not store: as rejected if that fails the publish, else as skipped."""
     session = state.sessions.get(command.caller.consumer)
     is_nacked = session is not None and session.connection is not None
@@ -249,14 +251,16 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
         add_count(queue.counters.refused, overflow.SKIPPED, messages)
 
 
-def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
+def _needs_cc_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
     """Return whether dead-lettering will need the message's CC and BCC keys, which only the log stores."""
     return (
         has_cc_keys(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
     )
 
 
-def _try_schedule_delay_only(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
+def _try_store_delayed_fast_path(
+    state: State, destinations: Destinations, parts: Sequence[Part], position: int
+) -> bool:
     """Fast path for messages whose only option is a delay. Return False, with no change, if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
     routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
@@ -278,7 +282,7 @@ def _try_schedule_delay_only(state: State, destinations: Destinations, parts: Se
         return False
     for queue, of_queue in rows.items():
         queue.counters.published += sum([row[1] for row in of_queue])
-        storing.schedule_delay_only(state, queue, of_queue)
+        storing.store_delayed_fast_path(state, queue, of_queue)
     return True
 
 

@@ -23,9 +23,9 @@ from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.enqueue.parts import (
     Part,
     check_runs,
-    frame_parts,
+    count_messages_and_bytes,
     header_counting_threshold,
-    load_of,
+    split_frame_into_parts,
     store_parts,
     with_header_sizes,
 )
@@ -91,7 +91,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
-    parts = frame_parts(state, command)
+    parts = split_frame_into_parts(state, command)
     user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
     if producer:
         last = state.producers.last_sequence(user, producer)
@@ -121,7 +121,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         if isinstance(command, EnqueuePart):
             keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
-            return state.producers.remember_part(user, command, keys, meta.index, state.now_ms)
+            return state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
         if producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply
@@ -166,15 +166,15 @@ def _rejections_by_routing_key(
         rejected = rejected or check_run_count(stored_runs)
         if rejected is None and vhost.settings.max_bytes is not None:
             header_bytes = sum([part.header_bytes * part.run.count for part in of_key])
-            own_bytes = (load_of(of_key).body_bytes + header_bytes) * len(queues)
+            own_bytes = (count_messages_and_bytes(of_key).body_bytes + header_bytes) * len(queues)
             rejected = _check_quota(vhost, added_bytes + own_bytes)
             added_bytes += 0 if rejected else own_bytes
         if rejected is not None:
             rejections[number] = KeyRejected(number, rejected)
             continue
-        if has_delays and (rejection := _reject_from_excessive_delay(state, of_key)) is not None:
+        if has_delays and (rejection := _truncate_at_excessive_delay(state, of_key)) is not None:
             rejections[number] = rejection
-        load = load_of(of_key)
+        load = count_messages_and_bytes(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
         if any(_queue_full_rejection(state, queue, each) for queue, each in added.items()):
             added = {queue: loads.get(queue, NO_LOAD) for queue in queues}
@@ -194,7 +194,7 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
     )
 
 
-def _reject_from_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
+def _truncate_at_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
     """Truncate `parts` at the first one whose delay exceeds the limit, and return its rejection, or None (F-1).
 
     The check depends on the current time. It runs here and not in the API, so that its result is recorded and a resent
@@ -276,7 +276,7 @@ def check_run_count(runs: int) -> Rejected | None:
     return Rejected(Reason.BATCH_TOO_MIXED, values=(runs, limits.PUBLISHED_RUNS_MAX))
 
 
-def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
+def enqueue_cost_per_run(queues: Iterable[Queue], *, is_marked: bool) -> int:
     """Estimate the work of storing one run in these queues, for comparison with PUBLISH_COST_MAX."""
     plain = _MARKED_COST if is_marked else 1
     return sum([plain if each.is_plain else _COST_BY_OVERFLOW[each.options.overflow] for each in queues])
@@ -304,7 +304,7 @@ def _load_per_queue(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
         by_key[run.key_number].append(Part(run))
     loads: dict[Queue, Load] = {}
     for number, parts in by_key.items():
-        load = load_of(parts)
+        load = count_messages_and_bytes(parts)
         for queue in vhost.routing.keys[command.routing_keys[number]]:
             loads[queue] = loads.get(queue, NO_LOAD) + load
     return loads

@@ -77,7 +77,7 @@ def store_messages(
     queue.account_for_added(span.key, span.count, span.size_bytes, own_sizes)
 
 
-def schedule_delay_only(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
+def store_delayed_fast_path(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
     """Like `store_messages`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
     queue.ensure_attribute_tables().schedule.extend(keys, counts, dues_ms, sizes, (_enqueue_time_s(state),) * len(rows))
@@ -90,7 +90,7 @@ def _enqueue_time_s(state: State) -> int:
     return min(state.now_ms // 1000, SECOND_MAX)
 
 
-def release_due(state: State) -> None:
+def enqueue_due_messages(state: State) -> None:
     """Move scheduled messages that are due to the tails of their queues, by (due time, position) (F-2).
 
     Queues are served round-robin. Before version 4, the queue whose message has waited longest comes first.
@@ -111,23 +111,23 @@ def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
     positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
     if queue.history is not None:
         for row in rows:
-            _store_due(state, queue, row[0], row)
+            _store_due_range(state, queue, row[0], row)
         return _MARKED_COST + cost * len(positions)
     key = queue.next_key(state.first_free_key, len(positions))
     assert key is not None, "a tick moves far fewer messages than an entry has keys"
-    _append_due(state, queue, key, rows, has_marks=has_marks)
+    _append_due_messages(state, queue, key, rows, has_marks=has_marks)
     queue.moves.extend(key, positions)
     state.waits.wake(queue.number)  # It may drop them to take a dead letter.
     return _MARKED_COST + cost * len(positions)
 
 
-def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
+def _append_due_messages(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
     """Append delayed messages that are now due to the queue's tail, with consecutive sort keys from `key` on."""
     entered_s = _enqueue_time_s(state)
     for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
         if is_separate:
             for row in same:
-                _store_due(state, queue, key, row)
+                _store_due_range(state, queue, key, row)
                 key += row[1]
             continue
         for messages, size_bytes, sizes in merge_size_runs(map(_run, same)):
@@ -138,7 +138,7 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
     queue.last_key = key - 1
 
 
-def _store_due(state: State, queue: Queue, key: int, row: Row) -> None:
+def _store_due_range(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
     own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
     marks = queue.attributes_of(position)

@@ -62,7 +62,7 @@ class _AckClassifier:
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
-            stop, span = self._queue.requeued_part(key, end)
+            stop, span = self._queue.requeued_range_or_gap_at(key, end)
             if span is None or span.holder != self._consumer or span.avoid_until_ms:
                 self._classify_as_retry_or_failure(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
@@ -172,7 +172,7 @@ def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyRep
 def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     """Handle Nack and BatchNack, including the requeue of messages that never reached the consumer."""
     if command.undelivered:
-        return _decide_undelivered(state, command)
+        return _decide_requeue_undelivered(state, command)
     queue = _find_queue(state, command, Action.BATCH_ACK if command.batch else Action.ACK)
     if isinstance(queue, Rejected):
         return queue
@@ -209,7 +209,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     return classified.decision(leased=fail, former=requeue)
 
 
-def _decide_undelivered(state: State, command: Nack) -> Decision:
+def _decide_requeue_undelivered(state: State, command: Nack) -> Decision:
     queue = _find_queue(state, command, Action.GET_MESSAGES)
     if isinstance(queue, Rejected):
         return queue

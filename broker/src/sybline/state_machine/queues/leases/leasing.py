@@ -181,7 +181,7 @@ def _plan_leases(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeat
         _plan_ready(plan, queue, queue.returned, capacity, consumer, now_ms)
     if not capacity.is_full:
         for span in queue.fresh.iterate():
-            _plan_range(plan.fresh, queue, span, capacity)
+            _add_range_to_plan(plan.fresh, queue, span, capacity)
             if capacity.is_full:
                 break
     return plan
@@ -204,7 +204,7 @@ def _plan_ready(
             capacity.limit_messages(span.max_redelivery_batch - capacity.taken)
             if capacity.is_full:
                 break
-        _plan_range(plan.ready, queue, span, capacity)
+        _add_range_to_plan(plan.ready, queue, span, capacity)
 
 
 def _plan_renewals(
@@ -215,7 +215,7 @@ def _plan_renewals(
             break
         if _renewed_deadline_ms(span, lease_ms, now_ms) <= now_ms:
             continue  # It cannot be renewed any more (L-5), so the next tick requeues it.
-        _plan_range(plan.renewed, queue, span, capacity)
+        _add_range_to_plan(plan.renewed, queue, span, capacity)
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
@@ -302,7 +302,7 @@ def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_end
         queue.renew(span, span.count, max(span.deadline_ms, until_ms))
 
 
-def _plan_range(
+def _add_range_to_plan(
     into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _ResponseCapacity
 ) -> None:
     """Add as many messages of a range to the lease plan as fit into the response."""
@@ -415,7 +415,7 @@ def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity:
     """Shorten `span` to at most `messages` that fit into the response, and return whether any fit."""
     fitting: list[tuple[MessageRange, int]] = []
     span.count = messages
-    _plan_range(fitting, queue, span, capacity)
+    _add_range_to_plan(fitting, queue, span, capacity)
     span.count = fitting[0][1] if fitting else 0
     return span.count > 0
 

@@ -16,7 +16,7 @@ _KEY: Final = struct.Struct(KEYS)
 _KEY_BYTES: Final = _KEY.size
 
 
-def group_number(name: str) -> int:
+def hash_group_name(name: str) -> int:
     """Hash a group name to 64 bits, or return 0 for no group. A collision only makes two groups share one order."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "little") or 1 if name else 0
 

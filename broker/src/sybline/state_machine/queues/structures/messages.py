@@ -263,7 +263,7 @@ class QueueMessages(Paged):
             if level.fresh.messages or level.returned.messages:
                 yield from level.in_order()
 
-    def requeued_part(self, key: int, end: int) -> tuple[int, MessageRange | None]:
+    def requeued_range_or_gap_at(self, key: int, end: int) -> tuple[int, MessageRange | None]:
         """Return (stop, range) for the requeued messages that start at `key`, clipped to `end`, at any priority.
 
         If `key` is in no `returned` list, return (the end of the gap, None).
@@ -275,7 +275,7 @@ class QueueMessages(Paged):
         return end, None
 
     # --- in ---
-    def append_plain(
+    def append_without_delivery_options(
         self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
     ) -> None:
         """Append messages without delivery options.
@@ -322,7 +322,7 @@ class QueueMessages(Paged):
         if span.count > firsts:
             rest = MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s)
             tables.blocked.add(rest)
-            self._index_blocked(tables, rest)
+            self._index_blocked_by_priority(tables, rest)
         if self.turns is not None:
             self.update_group_schedule(marks.group, group)
 
@@ -331,7 +331,7 @@ class QueueMessages(Paged):
         tables, turns, priority = self.ensure_attribute_tables(), self.turns, self.priority_of(span.key)
         assert turns is not None
         tables.blocked.add(span)
-        self._index_blocked(tables, span)
+        self._index_blocked_by_priority(tables, span)
         new: dict[int, MessageGroup] = {}  # While consumers keep up, most are new, and can join the line together.
         for key, number in enumerate(numbers, span.key):
             if turns.limit and number not in tables.groups:
@@ -388,7 +388,7 @@ class QueueMessages(Paged):
             (self.level_of(first) if self.max_priority else self.levels[0]).returned.add(span)
             group.slots = 1
 
-    def _index_blocked(self, tables: MessageAttributeTables, span: MessageRange) -> None:
+    def _index_blocked_by_priority(self, tables: MessageAttributeTables, span: MessageRange) -> None:
         if self.max_priority:
             priority = self.priority_of(span.key)
             self.level(priority)
@@ -423,7 +423,7 @@ class QueueMessages(Paged):
         self.parked_bytes -= self.body_bytes(span.key, messages, span.size_bytes)
 
     # --- leased ---
-    def exclude_leased(self, *, excludes: bool) -> None:
+    def exclude_leased_from_usage(self, *, excludes: bool) -> None:
         """Set whether leased messages are left out of `usage`, including those that are leased now."""
         self.excludes_leased = excludes
         self.excluded = self.excluded_bytes = 0
@@ -545,7 +545,7 @@ class QueueMessages(Paged):
         tables = self.ensure_attribute_tables()
         tables.groups, tables.blocked_by_priority = Groups(), {}
         for span in tables.blocked if self.max_priority else ():
-            self._index_blocked(tables, span)
+            self._index_blocked_by_priority(tables, span)
         if self.orders_groups and tables.marks.messages:
             tables.groups.load(tables.unscheduled_ranges_with_group(), tables.blocked.extents())
             for key, messages in self.parked.spans.extents() if tables.groups else ():

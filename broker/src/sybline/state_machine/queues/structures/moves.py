@@ -14,7 +14,7 @@ from msgspec import Struct, msgpack, structs
 
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.state_machine.checkpoints.rows import Part, select_digest_window
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
 from sybline.state_machine.versions import Stored, without_trailing_defaults
@@ -341,12 +341,12 @@ class MoveRecords:
         This may scan all duplicate dead letters of the queue.
         """
         yield from map(self.key_of, self.positions_between(start, end))
-        if next(self.copy_body_positions_between(start, end), None) is not None:
+        if next(self.duplicate_body_positions_between(start, end), None) is not None:
             yield from (
                 key for chunk in self._chunks for key, body in sorted(chunk.copies.items()) if start <= body < end
             )
 
-    def copy_body_positions_between(self, start: int, end: int) -> Iterator[int]:
+    def duplicate_body_positions_between(self, start: int, end: int) -> Iterator[int]:
         """Like `positions_between`, for the bodies that duplicate dead letters reference."""
         return self._copied.between(start, end)
 
@@ -364,7 +364,7 @@ class MoveRecords:
 
     def digest_rows(self, turn: int) -> list[Part]:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
-        return select_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
+        return select_digest_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all records to a checkpoint, and return their page numbers."""

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.state_machine.checkpoints.rows import Part, select_digest_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
 
 CHUNK_RANGES: Final = 1024
@@ -373,7 +373,9 @@ class RangeSet:
 
     def digest_rows(self, turn: int) -> list[Part]:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
-        return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
+        return select_digest_window(
+            self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn
+        )
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all ranges to a checkpoint, and return their page numbers."""

@@ -13,7 +13,7 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Part, select_window
+from sybline.state_machine.checkpoints.rows import Part, select_digest_window
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from_bytes
@@ -262,7 +262,9 @@ class Runs:
 
     def digest_rows(self, turn: int) -> list[Part]:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
-        return select_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
+        return select_digest_window(
+            self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head
+        )
 
     def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:
         taken = self._taken if at == self._head and chunk is self._chunks[0] else 0

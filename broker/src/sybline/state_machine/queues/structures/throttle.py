@@ -21,12 +21,12 @@ class Throttle(Stored, frozen=True):
     at_ms: int = 0
     paused_at_ms: int | None = None
 
-    def _spent_at(self, rate: Rate, now_ms: int) -> int:
+    def _spent_after_refill(self, rate: Rate, now_ms: int) -> int:
         return max(0, self.spent - max(0, now_ms - self.at_ms) * rate.limit)
 
     def tokens(self, rate: Rate, now_ms: int) -> int:
         """Return how many deliveries the rate limit allows now."""
-        return (rate.burst * rate.period_ms - self._spent_at(rate, now_ms)) // rate.period_ms
+        return (rate.burst * rate.period_ms - self._spent_after_refill(rate, now_ms)) // rate.period_ms
 
     def allowed_deliveries(self, options: QueueFeatures, unacked: int, now_ms: int) -> int:
         """Return how many more messages may be delivered now."""
@@ -46,7 +46,7 @@ class Throttle(Stored, frozen=True):
 
     def spend_tokens(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
         """Return the flow-control state after taking tokens for these deliveries."""
-        return Throttle(self._spent_at(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
+        return Throttle(self._spent_after_refill(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
 
     def after_option_change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
         """Return the flow-control state after an option change.
@@ -55,5 +55,7 @@ class Throttle(Stored, frozen=True):
         """
         spent, old, new = 0, before.rate, after.rate
         if old is not None and new is not None:
-            spent = min(-(-self._spent_at(old, now_ms) * new.period_ms // old.period_ms), new.burst * new.period_ms)
+            spent = min(
+                -(-self._spent_after_refill(old, now_ms) * new.period_ms // old.period_ms), new.burst * new.period_ms
+            )
         return Throttle(spent, now_ms, (self.paused_at_ms or now_ms) if after.paused else None)
