@@ -12,7 +12,7 @@ import pytest
 
 from charts.generate import VERSION
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.network import network_policy
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER_PORT, REST_PORT, Names
 from sybline_operator.resource.parsing import parse_spec
@@ -91,7 +91,7 @@ def elsewhere() -> Iterator[Kube]:
 def policy(names: Names, operator: str, **allowed: list[Json]) -> Json:
     """Return the policy of a cluster, without the owner that it does not have here."""
     spec = parse_spec({"networkPolicy": allowed})
-    body = network_policy(DesiredCluster(spec, names, OWNER, IMAGE, operator))
+    body = network_policy(Wanted(spec, names, OWNER, IMAGE, operator))
     del body["metadata"]["ownerReferences"]
     return body
 

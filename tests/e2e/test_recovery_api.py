@@ -8,7 +8,7 @@ import pytest
 from sybline_operator.cluster.execute import execute_step
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.recovery_record import read_recovery
-from sybline_operator.manifests.common import DesiredCluster, Owner
+from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import CLUSTER_LABEL, GROUP, KIND, VERSION, Names
 from sybline_operator.planning import recovery
@@ -36,7 +36,7 @@ class Place:
     def __init__(self, api: KubernetesApi, names: Names) -> None:
         self.api, self.names = api, names
         uid = api.apply(cluster(names, paused=True))["metadata"]["uid"]
-        self.wanted = DesiredCluster(ClusterSpec(), names, Owner(names.cluster, uid), "registry.invalid/sybline:none")
+        self.wanted = Wanted(ClusterSpec(), names, Owner(names.cluster, uid), "registry.invalid/sybline:none")
         self.pod, self.claim = names.pod(1), names.claim(1)
         self.pod_uid, self.claim_uid = self._make_pod(), self._make_claim()
 

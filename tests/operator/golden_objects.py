@@ -24,7 +24,7 @@ from sybline_operator.manifests import (
     network,
     workload,
 )
-from sybline_operator.manifests.common import DesiredCluster, Owner
+from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.names import KIND, Names
 from sybline_operator.resource.parsing import parse_spec
 
@@ -89,7 +89,7 @@ def specs() -> dict[str, tuple[str, Json]]:
 
 def children(cluster: str, spec: Json) -> list[Json]:
     """Return every object that the operator makes for this spec, except certificates."""
-    wanted = DesiredCluster(
+    wanted = Wanted(
         parse_spec(spec),
         Names(NAMESPACE, cluster),
         Owner(cluster, "0b6e0c9e-0000-4000-8000-000000000000"),

@@ -8,7 +8,7 @@ import pytest
 from sybline_operator.cluster.execute import execute_step
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.steps import RestartPod
@@ -39,7 +39,7 @@ def cluster(replicas: int) -> ObservedCluster:
 
 def restart(stub: ApiStub, seen: ObservedCluster) -> str:
     step = RestartPod("orders-1", seen.pods[1].uid, "a new image")
-    wanted = DesiredCluster(parse_spec({}), NAMES, OWNER, "sybline:1", "")
+    wanted = Wanted(parse_spec({}), NAMES, OWNER, "sybline:1", "")
     return execute_step(step, KubernetesApi(stub.new_client()), None, wanted, seen)
 
 

@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.config import Settings, load_settings
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import network, workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import (
     CONFIG_KEY,
     OPTIONAL_CONFIG_KEY,
@@ -37,17 +37,17 @@ ON = {"enabled": True}
 SHOP = {"podSelector": {"matchLabels": {"app": "shop"}}}
 
 
-def files(desired: DesiredCluster) -> dict[str, str]:
+def files(desired: Wanted) -> dict[str, str]:
     data: dict[str, str] = config_map(desired, settings_file(desired, starting_with=None, present=""))["data"]
     return data
 
 
-def objects(desired: DesiredCluster) -> list[Any]:
+def objects(desired: Wanted) -> list[Any]:
     builders = (workload.pod_template, network.client_service, network.peer_service, network.network_policy, files)
     return [build(desired) for build in builders]
 
 
-def member_settings(desired: DesiredCluster, directory: Path) -> Settings:
+def member_settings(desired: Wanted, directory: Path) -> Settings:
     """Return what a member reads from the ConfigMap. Its Secrets are not mounted here."""
     for name, text in files(desired).items():
         (directory / name).write_text(text)
@@ -121,7 +121,7 @@ def test_amqp_config_and_endpoint_follow_the_applied_template_while_a_restart_is
     assert kube.objects[api.CLUSTER]["status"]["endpoints"]["amqp"] == "orders.shop.svc:5671"
 
 
-def observe(desired: DesiredCluster, version: str, *, is_restarted: bool = True) -> ObservedCluster:
+def observe(desired: Wanted, version: str, *, is_restarted: bool = True) -> ObservedCluster:
     """Return a cluster whose StatefulSet is as desired, and whose members report this version."""
     template = workload.pod_template(desired)
     world = World("before")

@@ -37,7 +37,7 @@ from sybline_operator.cluster.services import apply_services
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
-from sybline_operator.manifests.common import DesiredCluster, Owner, belongs_to_cluster
+from sybline_operator.manifests.common import Owner, Wanted, belongs_to_cluster
 from sybline_operator.manifests.made_of import read_template_summary, summarise_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
@@ -113,7 +113,7 @@ def reconcile(context: Context, namespace: str, name: str) -> float | None:
         return limits.RECONCILE_IDLE_S
     spec, refused = _read_spec(body.get("spec", {}), names)
     given = read_definitions(context.api, names, spec.definitions)
-    wanted = DesiredCluster(
+    wanted = Wanted(
         spec,
         names,
         Owner(name, body["metadata"]["uid"]),
@@ -147,7 +147,7 @@ def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
 
 class _Reconcile:
     def __init__(
-        self, context: Context, body: Json, wanted: DesiredCluster, refused: str, definitions: DefinitionsFileCheck
+        self, context: Context, body: Json, wanted: Wanted, refused: str, definitions: DefinitionsFileCheck
     ) -> None:
         self._context = context
         self._wrong_definitions = definitions.problems

@@ -7,17 +7,17 @@ import yaml
 
 from sybline.config import validate_settings_tree
 from sybline_operator.manifests import workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file, settings_requiring_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.operator import desired
 
 
-def wanted(**config: Any) -> DesiredCluster:
+def wanted(**config: Any) -> Wanted:
     return desired.wanted(config=config)
 
 
-def written(wanted: DesiredCluster, before: DesiredCluster | None = None, present: str = "") -> dict[str, Any]:
+def written(wanted: Wanted, before: Wanted | None = None, present: str = "") -> dict[str, Any]:
     """Return the configuration for members whose pods still have the spec `before`."""
     starting_with = None if before is None else settings_requiring_restart(before)
     tree: dict[str, Any] = yaml.safe_load(settings_file(wanted, starting_with=starting_with, present=present))

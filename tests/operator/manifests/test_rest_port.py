@@ -8,7 +8,7 @@ import yaml
 
 from sybline.config.loader import optional_config_path, validate_settings_tree
 from sybline_operator.manifests import network, workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, settings_file
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT, REST_PORT
 from tests.operator.desired import wanted
@@ -17,7 +17,7 @@ SHOP = {"podSelector": {"matchLabels": {"app": "shop"}}}
 PROMETHEUS = {"podSelector": {"matchLabels": {"app": "prometheus"}}}
 
 
-def optional_settings(desired: DesiredCluster) -> Any:
+def optional_settings(desired: Wanted) -> Any:
     text = config_map(desired, "")["data"][str(optional_config_path(Path(CONFIG_KEY)))]
     return validate_settings_tree({"development": True, **yaml.safe_load(text)}, under="optional")
 

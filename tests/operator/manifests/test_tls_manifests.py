@@ -6,12 +6,12 @@ import pytest
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates, network, workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import broker_settings
 from tests.operator.desired import NAMES, wanted
 
 
-def container(desired: DesiredCluster) -> Json:
+def container(desired: Wanted) -> Json:
     found: Json = workload.pod_template(desired)["spec"]["containers"][0]
     return found
 

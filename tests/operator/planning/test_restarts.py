@@ -11,7 +11,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from sybline_operator.manifests import workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import settings_requiring_restart
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary, summarise_template
 from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
@@ -117,14 +117,14 @@ def test_empty_maintenance_window_list_has_no_current_or_next_window() -> None:
 # --- causes and changes ---
 
 
-def wish(wanted: DesiredCluster) -> DesiredTemplate:
+def wish(wanted: Wanted) -> DesiredTemplate:
     template = workload.pod_template(wanted)
     return DesiredTemplate(
         workload.template_hash(template), summarise_template(wanted, settings_requiring_restart(wanted))
     )
 
 
-def running(*pods: DesiredCluster, template: DesiredCluster | None = None) -> ObservedCluster:
+def running(*pods: Wanted, template: Wanted | None = None) -> ObservedCluster:
     """Return three pods built from `pods`, repeating the last. The applied template defaults to the first."""
     in_force = wish(template or pods[0])
     made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
@@ -151,7 +151,7 @@ def running(*pods: DesiredCluster, template: DesiredCluster | None = None) -> Ob
 
 
 def pending(
-    before: DesiredCluster, after: DesiredCluster, *, approved_with: str = "", now: datetime = NOON, **rules: Any
+    before: Wanted, after: Wanted, *, approved_with: str = "", now: datetime = NOON, **rules: Any
 ) -> PendingRestart:
     found = assess_restart(
         wish(after), running(before), Restarts.model_validate(rules), approved_with=approved_with, now=now

@@ -32,7 +32,7 @@ from sybline_operator.manifests.backup import (
     on_demand_backup_job,
     verify_cron_job,
 )
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.resource.backup import Backup
@@ -70,7 +70,7 @@ _NOT_ASKED: Final = BackupReport(
 class Backups:
     """The backups of one cluster, during one reconcile. Its methods raise ApiError if the API server is unreachable."""
 
-    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, before: Json, *, now: str) -> None:
+    def __init__(self, api: KubernetesApi, wanted: Wanted, before: Json, *, now: str) -> None:
         """`before` is the cluster's `status.backup` from the previous reconcile."""
         self._api = api
         self._wanted = wanted

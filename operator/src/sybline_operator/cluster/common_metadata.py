@@ -9,11 +9,11 @@ from http import HTTPStatus
 
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.manifests.user_metadata import user_metadata_patch
 
 
-def common_metadata_writes(api: KubernetesApi, wanted: DesiredCluster) -> Iterator[Callable[[], None]]:
+def common_metadata_writes(api: KubernetesApi, wanted: Wanted) -> Iterator[Callable[[], None]]:
     """Yield a callable for each object with outdated labels or annotations, which patches that object.
 
     Raises:
@@ -27,7 +27,7 @@ def common_metadata_writes(api: KubernetesApi, wanted: DesiredCluster) -> Iterat
             yield partial(_patch_if_exists, api, (api_version, kind, wanted.names.namespace, about["name"]), patch)
 
 
-def _list_owned_objects(api: KubernetesApi, wanted: DesiredCluster) -> Iterator[tuple[str, str, Json]]:
+def _list_owned_objects(api: KubernetesApi, wanted: Wanted) -> Iterator[tuple[str, str, Json]]:
     names = wanted.names
     # cert-manager maintains the metadata of its Secret from the Certificate's secretTemplate.
     secrets = names.secrets - ({names.issued_secret} if wanted.spec.tls.mode == "CertManager" else set())

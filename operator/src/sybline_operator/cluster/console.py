@@ -11,7 +11,7 @@ from sybline_operator.cluster.pod_trouble import why_pod_is_not_running
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
 from sybline_operator.manifests import console
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.names import Names
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.status import Condition
@@ -23,7 +23,7 @@ POLLED_REASONS: Final = frozenset({_STARTING, _UPDATING, Refusal.CONSOLE_UNAVAIL
 _NOT_ASKED: Final = Condition(CONDITION, False, "NotAsked", "spec.console.enabled is false")
 
 
-def reconcile_console(api: KubernetesApi, wanted: DesiredCluster, now: str) -> Condition:
+def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition:
     """Create or delete the console's objects to match the spec, and return the Console condition.
 
     Raises:
@@ -96,7 +96,7 @@ def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
     return ""
 
 
-def _delete_if_selector_differs(api: KubernetesApi, wanted: DesiredCluster) -> None:
+def _delete_if_selector_differs(api: KubernetesApi, wanted: Wanted) -> None:
     """Delete the Deployment if its immutable selector is outdated (as in release 0.2.0), so it is recreated."""
     found = api.get(*console.DEPLOYMENT, wanted.names.namespace, wanted.names.console)
     if found is not None and found["spec"]["selector"] != {"matchLabels": wanted.names.console_selector}:

@@ -13,7 +13,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, workload
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.disruption import BUDGET
 from sybline_operator.names import LEFT_ANNOTATION
 from sybline_operator.planning.disks import pvc_template_size
@@ -46,7 +46,7 @@ from sybline_operator.planning.steps import (
 
 
 def execute_step(
-    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: DesiredCluster, seen: ObservedCluster
+    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: ObservedCluster
 ) -> str:
     """Execute a step and return its event message, or "" if the next reconcile has to retry it.
 
@@ -61,7 +61,7 @@ def execute_step(
 
 
 def _dispatch_step(
-    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: DesiredCluster, seen: ObservedCluster
+    step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: ObservedCluster
 ) -> str:
     names = wanted.names
     match step:
@@ -112,7 +112,7 @@ def _dispatch_step(
             return _execute_membership_step(step, admin, wanted)
 
 
-def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster) -> str:
+def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> str:
     """Delete a pod, by eviction if the cluster stays available without it.
 
     An eviction counts against the PodDisruptionBudget at once, so a concurrent node drain cannot stop a second member.
@@ -136,7 +136,7 @@ def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: DesiredCluster, s
     return text
 
 
-def _blocks_all_evictions(api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster) -> bool:
+def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> bool:
     """Return whether the PodDisruptionBudget forbids all evictions although every member's pod is ready.
 
     Waiting could deadlock: a member may lag until it is restarted, or the budget may not be managed by the operator.
@@ -166,7 +166,7 @@ def _delete_pod_and_pvc(api: KubernetesApi, namespace: str, victim: FenceTarget)
 def _execute_recovery_step(
     step: BeginRecovery | FenceMember | OrderRecovery | CancelRecovery | FinishRecovery,
     api: KubernetesApi,
-    wanted: DesiredCluster,
+    wanted: Wanted,
 ) -> str:
     names = wanted.names
     record = ("v1", "ConfigMap", names.namespace, names.recovery_config_map)
@@ -194,7 +194,7 @@ def _execute_recovery_step(
 def _execute_membership_step(
     step: AddMember | PromoteMember | RemoveMember | UpdateMember | TakeMessages | HandOver,
     admin: BrokerAdmin,
-    wanted: DesiredCluster,
+    wanted: Wanted,
 ) -> str:
     match step:
         case AddMember():
@@ -219,7 +219,7 @@ def _execute_membership_step(
 
 
 def _write_stateful_set(
-    api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster, *, replicas: int, template_is_new: bool
+    api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, replicas: int, template_is_new: bool
 ) -> None:
     """Write the StatefulSet, keeping the current pod template unless a rollout begins.
 
@@ -252,7 +252,7 @@ def _replace_stateful_set(api: KubernetesApi, body: Json, seen: ObservedCluster,
 
 
 def _build_stateful_set(
-    wanted: DesiredCluster, seen: ObservedCluster, *, replicas: int, template: Json | None, changes: int
+    wanted: Wanted, seen: ObservedCluster, *, replicas: int, template: Json | None, changes: int
 ) -> Json:
     """Build the StatefulSet. `changes` is the expected increase of its `metadata.generation` from this write."""
     found = seen.workload
@@ -268,7 +268,7 @@ def _build_stateful_set(
     )
 
 
-def repair_stateful_set(api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster, *, template: Json) -> None:
+def repair_stateful_set(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster, *, template: Json) -> None:
     """Restore the StatefulSet if it has drifted from the last write or from the desired state.
 
     `template` is the desired pod template. It is written only if its rollout has begun. Until then the StatefulSet's

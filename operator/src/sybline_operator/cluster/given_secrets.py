@@ -13,7 +13,7 @@ from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_key_pair
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.resource.sessions import SecretValue
 from sybline_operator.resource.spec import required_secret_values
 
@@ -22,7 +22,7 @@ class _JsonWebKeySet(msgspec.Struct):
     keys: list[object]
 
 
-def find_secret_problems(api: KubernetesApi, wanted: DesiredCluster) -> Iterator[str]:
+def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
     """Yield why members could not start: a Secret or a key is missing, or a value cannot be used.
 
     Raises:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster, digest
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster, digest
 from sybline_operator.names import INSTANCE_LABEL, Names
 
 # Hash of the applied object. It detects fields that were removed from the desired state.
@@ -83,7 +83,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
         api.apply(whole)
 
 
-def delete_if_owned(api: KubernetesApi, wanted: DesiredCluster, api_version: str, kind: str, name: str) -> None:
+def delete_if_owned(api: KubernetesApi, wanted: Wanted, api_version: str, kind: str, name: str) -> None:
     """Delete an object that is no longer needed, unless it belongs to another owner.
 
     Raises:

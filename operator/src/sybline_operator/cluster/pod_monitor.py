@@ -5,7 +5,7 @@ from typing import Final
 
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
@@ -17,7 +17,7 @@ _MISSED_SCRAPES_MAX: Final = 3
 _DISCOVERY_S: Final = 60.0  # The time that Prometheus may take to find a new pod.
 
 
-def reconcile_pod_monitor(api: KubernetesApi, wanted: DesiredCluster, seen: ObservedCluster) -> Condition:
+def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedCluster) -> Condition:
     """Create or delete the PodMonitor to match the spec, and return the Monitored condition.
 
     Raises:

@@ -10,7 +10,7 @@ from typing import Final
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import condition_age_s
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import Names
 from sybline_operator.planning.observation import FenceTarget, ObservedRecovery, RecoveryRecord
@@ -42,7 +42,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> O
     )
 
 
-def config_map(wanted: DesiredCluster, record: RecoveryRecord) -> Json:
+def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
     """Return the ConfigMap that records a new recovery. It does not contain the recovery file yet."""
     fields = {name: getattr(record, name) for name in _FIELDS}
     fence = [{name: getattr(victim, name) for name in _VICTIM_FIELDS} for victim in record.fence]

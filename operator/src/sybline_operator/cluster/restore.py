@@ -16,7 +16,7 @@ from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, seconds_between
 from sybline_operator.manifests.backup import JOB, RESTORE, pvc_for_restore, restore_job
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.names import RESTORE_ANNOTATION
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.losses import majority
@@ -31,7 +31,7 @@ _CLAIM: Final = ("v1", "PersistentVolumeClaim")
 class Restore:
     """The restore of one cluster, during one reconcile."""
 
-    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, *, now: str, record: Callable[[Json], None]) -> None:
+    def __init__(self, api: KubernetesApi, wanted: Wanted, *, now: str, record: Callable[[Json], None]) -> None:
         """`record` is a callback that immediately writes fields of the cluster's status."""
         self._api = api
         self._wanted = wanted

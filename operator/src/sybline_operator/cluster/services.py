@@ -6,7 +6,7 @@ from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_i
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import network
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.names import Names
 
 
@@ -21,7 +21,7 @@ def read_services(api: KubernetesApi, names: Names) -> dict[str, Json]:
     return {name: service for name, service in found if service is not None and belongs_to_cluster(service, names)}
 
 
-def apply_services(api: KubernetesApi, wanted: DesiredCluster, *, is_open: bool) -> list[ApiError]:
+def apply_services(api: KubernetesApi, wanted: Wanted, *, is_open: bool) -> list[ApiError]:
     """Apply the client Services and return the errors. Obsolete Services are deleted only if there were none.
 
     Raises:

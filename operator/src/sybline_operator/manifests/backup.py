@@ -7,7 +7,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.manifests.common import (
     DEFAULT_CONTAINER_ANNOTATION,
-    DesiredCluster,
+    Wanted,
     digest,
     metadata,
     pod_metadata,
@@ -42,13 +42,13 @@ _FINISHED_JOB_S: Final = 86_400  # How long the Job of a SyblineBackup stays, fo
 _LATE_START_S: Final = 3_600  # Without a deadline, a CronJob that has missed 100 starts may never start again.
 
 
-def cron_job(wanted: DesiredCluster, backup: Backup) -> Json:
+def cron_job(wanted: Wanted, backup: Backup) -> Json:
     """Return the CronJob that takes backups on `spec.backup.schedule`."""
     job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, []))
     return _cron_job(wanted, backup, job, backup.schedule, is_suspended=backup.suspend)
 
 
-def verify_cron_job(wanted: DesiredCluster, backup: Backup, *, has_backup: bool) -> Json:
+def verify_cron_job(wanted: Wanted, backup: Backup, *, has_backup: bool) -> Json:
     """Return the CronJob that verifies the latest backup. It is suspended until a backup exists."""
     arguments = [BACKUP, VERIFY, f"--from={backup.s3.url}", f"--source-cluster={wanted.names.cluster_id}"]
     spec = _job_spec(_job_pod_template(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
@@ -56,7 +56,7 @@ def verify_cron_job(wanted: DesiredCluster, backup: Backup, *, has_backup: bool)
     return _cron_job(wanted, backup, job, backup.verify_schedule, is_suspended=backup.suspend or not has_backup)
 
 
-def _cron_job(wanted: DesiredCluster, backup: Backup, job: Json, schedule: str, *, is_suspended: bool) -> Json:
+def _cron_job(wanted: Wanted, backup: Backup, job: Json, schedule: str, *, is_suspended: bool) -> Json:
     return {
         "apiVersion": CRON_JOB[0],
         "kind": CRON_JOB[1],
@@ -77,7 +77,7 @@ def _cron_job(wanted: DesiredCluster, backup: Backup, job: Json, schedule: str, 
     }
 
 
-def on_demand_backup_job(wanted: DesiredCluster, backup: Backup, request: Json) -> Json:
+def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     """Return the Job that takes the backup for the SyblineBackup `request`, which becomes its owner."""
     about = request["metadata"]
     flags = [flag for field, flag in (("full", "--full"), ("pinned", "--pin")) if request["spec"].get(field)]
@@ -88,7 +88,7 @@ def on_demand_backup_job(wanted: DesiredCluster, backup: Backup, request: Json) 
     return job
 
 
-def pvc_for_restore(wanted: DesiredCluster) -> Json:
+def pvc_for_restore(wanted: Wanted) -> Json:
     """Return the first member's PVC, annotated as awaiting the restore. It has no owner reference yet."""
     storage = wanted.spec.storage
     about = metadata(wanted, wanted.names.claim(0), annotations={RESTORE_ANNOTATION: "true"})
@@ -99,7 +99,7 @@ def pvc_for_restore(wanted: DesiredCluster) -> Json:
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": about, "spec": spec}
 
 
-def restore_job(wanted: DesiredCluster, source: RestoreSource, *, voters: int) -> Json:
+def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
     """Return the Job that restores into the first PVC. Publishes stay disabled until there are `voters` voters."""
     spec, names = wanted.spec, wanted.names
     s3 = source.s3 or (spec.backup.s3 if spec.backup else None)
@@ -146,7 +146,7 @@ def _cap_state_version(template: Json, version: int) -> None:
     container["args"].append(f"--config={CONFIG_DIRECTORY}/{CONFIG_KEY}")
 
 
-def _source_cluster(wanted: DesiredCluster, source: RestoreSource) -> str:
+def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
     """Return the `--source-cluster` value, which selects whose backups the restore Job may use.
 
     An explicit cluster ID in the spec wins. Otherwise, restoring the latest backup from this cluster's own S3 location
@@ -166,13 +166,13 @@ def _job_spec(template: Json, timeout: timedelta) -> Json:
     return {"backoffLimit": _RETRIES, "activeDeadlineSeconds": int(timeout.total_seconds()), "template": template}
 
 
-def _job(wanted: DesiredCluster, name: str, spec: Json) -> Json:
+def _job(wanted: Wanted, name: str, spec: Json) -> Json:
     """Return a Job, annotated with its pod template's hash so that an outdated Job can be detected and replaced."""
     about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"])})
     return {"apiVersion": JOB[0], "kind": JOB[1], "metadata": about, "spec": spec}
 
 
-def _backup_spec(wanted: DesiredCluster, backup: Backup, flags: list[str]) -> Json:
+def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
     spec, names = wanted.spec, wanted.names
     arguments = [
         BACKUP,
@@ -220,7 +220,7 @@ def _s3_container_settings(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
     return arguments, variables, volumes
 
 
-def _resources(wanted: DesiredCluster) -> Json:
+def _resources(wanted: Wanted) -> Json:
     """Return a Job's configured resources, or else default requests with the members' limits, to satisfy quotas."""
     spec = wanted.spec
     if own := spec.job_template.resources or (spec.backup and spec.backup.resources):
@@ -231,7 +231,7 @@ def _resources(wanted: DesiredCluster) -> Json:
     return {**wanted.default_resources(fitting), **({"limits": most} if most else {})}
 
 
-def _pod_metadata(wanted: DesiredCluster, component: str) -> Json:
+def _pod_metadata(wanted: Wanted, component: str) -> Json:
     """Return a Job pod's metadata. Most member labels are omitted, so that user Services do not select it."""
     members, given, own = wanted.spec.pod_template, wanted.spec.job_template, pod_metadata(wanted, component)
     labels = {key: value for key, value in members.labels.items() if "inject" in key}
@@ -242,9 +242,7 @@ def _pod_metadata(wanted: DesiredCluster, component: str) -> Json:
     }
 
 
-def _job_pod_template(
-    wanted: DesiredCluster, component: str, s3: S3, arguments: list[str], volumes: list[Json]
-) -> Json:
+def _job_pod_template(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
     spec, names = wanted.spec, wanted.names
     store_arguments, variables, store_volumes = _s3_container_settings(s3)
     volumes = [*volumes, *store_volumes]

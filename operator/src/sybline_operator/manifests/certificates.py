@@ -5,7 +5,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.user_metadata import with_user_metadata
 
 TLS_DIRECTORY: Final = "/etc/sybline/tls"
@@ -18,7 +18,7 @@ SINCE_ANNOTATION: Final = "sybline.io/trusted-since"
 _TLS_TYPE: Final = "kubernetes.io/tls"
 
 
-def host_names(wanted: DesiredCluster) -> list[str]:
+def host_names(wanted: Wanted) -> list[str]:
     """Return the subject alternative names (DNS names and IP addresses) of the members' shared certificate."""
     names = wanted.names
     namespace = names.namespace
@@ -37,31 +37,31 @@ def host_names(wanted: DesiredCluster) -> list[str]:
     )
 
 
-def required_host_names(wanted: DesiredCluster) -> list[str]:
+def required_host_names(wanted: Wanted) -> list[str]:
     """Return the host names that a member certificate must cover, whatever its source."""
     names = wanted.names
     pods = (names.peer_host(names.pod(ordinal)) for ordinal in range(wanted.spec.replicas))
     return [names.client_host, *pods, *wanted.spec.tls.extra_names]
 
 
-def ca_secret(wanted: DesiredCluster, data: dict[str, str], *, request: str) -> Json:
+def ca_secret(wanted: Wanted, data: dict[str, str], *, request: str) -> Json:
     """Return the CA Secret. It has no owner reference, so that a recreated cluster keeps the same CA."""
     body = _secret(wanted, wanted.names.ca_secret, data, {REQUEST_ANNOTATION: request})
     del body["metadata"]["ownerReferences"]
     return body
 
 
-def issued_secret(wanted: DesiredCluster, data: dict[str, str]) -> Json:
+def issued_secret(wanted: Wanted, data: dict[str, str]) -> Json:
     """Return the Secret for a certificate issued by the operator's CA, with the same layout as cert-manager's."""
     return _secret(wanted, wanted.names.issued_secret, data, {})
 
 
-def tls_secret(wanted: DesiredCluster, data: dict[str, str], *, trusted_since: str) -> Json:
+def tls_secret(wanted: Wanted, data: dict[str, str], *, trusted_since: str) -> Json:
     """Return the TLS Secret that every member pod mounts."""
     return _secret(wanted, wanted.names.tls_secret, data, {SINCE_ANNOTATION: trusted_since})
 
 
-def client_ca(wanted: DesiredCluster, bundle: bytes) -> Json:
+def client_ca(wanted: Wanted, bundle: bytes) -> Json:
     """Return the ConfigMap with the CAs that clients should trust."""
     return {
         "apiVersion": "v1",
@@ -71,7 +71,7 @@ def client_ca(wanted: DesiredCluster, bundle: bytes) -> Json:
     }
 
 
-def certificate(wanted: DesiredCluster) -> Json:
+def certificate(wanted: Wanted) -> Json:
     """Return the Certificate that requests a certificate from cert-manager."""
     tls, names = wanted.spec.tls, wanted.names
     assert tls.issuer_ref is not None
@@ -97,7 +97,7 @@ def certificate(wanted: DesiredCluster) -> Json:
     }
 
 
-def _secret(wanted: DesiredCluster, name: str, data: dict[str, str], annotations: dict[str, str]) -> Json:
+def _secret(wanted: Wanted, name: str, data: dict[str, str], annotations: dict[str, str]) -> Json:
     return {
         "apiVersion": "v1",
         "kind": "Secret",

@@ -36,7 +36,7 @@ class Owner:
 
 
 @dataclass(frozen=True, slots=True)
-class DesiredCluster:
+class Wanted:
     """A cluster's desired state: its spec, plus the context needed to build its manifests."""
 
     spec: ClusterSpec
@@ -70,7 +70,7 @@ def _limit_range_allows(item: Json, name: str, request: str) -> bool:
 
 
 def metadata(
-    wanted: DesiredCluster,
+    wanted: Wanted,
     name: str,
     *,
     labels: dict[str, str] | None = None,
@@ -82,7 +82,7 @@ def metadata(
     return with_user_metadata({**about, **own.model_dump()}, wanted.spec.common_metadata, overridden_by=own)
 
 
-def pod_metadata(wanted: DesiredCluster, component: str) -> Json:
+def pod_metadata(wanted: Wanted, component: str) -> Json:
     """Return the pod metadata for the console or a Job. `component` is also the name of the main container."""
     labels = {
         **wanted.names.component_selector(component),

@@ -10,7 +10,7 @@ from sybline.limits import AMQP_DRAIN_S_DEFAULT, DRAIN_S_DEFAULT
 from sybline.util.text import trim
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.rest import may_serve_rest_on_metrics_port, rest_port
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.sessions import with_session_store_settings
@@ -35,7 +35,7 @@ ORDER_KEY: Final = "order"  # in the ConfigMap of a recovery
 USERNAME: Final = "sybline"
 
 
-def broker_settings(wanted: DesiredCluster) -> dict[str, Any]:
+def broker_settings(wanted: Wanted) -> dict[str, Any]:
     """Return the broker's settings: those of the user and those that the operator sets."""
     spec = wanted.spec
     chosen = _trim_values(with_session_store_settings(spec.config, spec.sessions))
@@ -67,7 +67,7 @@ def _trim_values(settings: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _tls_settings(wanted: DesiredCluster) -> dict[str, Any]:
+def _tls_settings(wanted: Wanted) -> dict[str, Any]:
     """Return the broker's `tls` settings, which point to the files of the mounted TLS Secret."""
     if not wanted.spec.tls.enabled:
         return {"enabled": False}
@@ -80,7 +80,7 @@ def _tls_settings(wanted: DesiredCluster) -> dict[str, Any]:
     }
 
 
-def drain_s(wanted: DesiredCluster) -> float:
+def drain_s(wanted: Wanted) -> float:
     """Return the graceful shutdown time in seconds.
 
     This is `grpc.drain_s`, extended by the amount by which the AMQP drain timeout exceeds its default.
@@ -90,12 +90,12 @@ def drain_s(wanted: DesiredCluster) -> float:
     return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)
 
 
-def settings_requiring_restart(wanted: DesiredCluster) -> Json:
+def settings_requiring_restart(wanted: Wanted) -> Json:
     """Return the settings that members read only at startup."""
     return _select_settings(broker_settings(wanted), live=False)
 
 
-def settings_file(wanted: DesiredCluster, *, starting_with: Json | None, present: str) -> str:
+def settings_file(wanted: Wanted, *, starting_with: Json | None, present: str) -> str:
     """Render the members' configuration file.
 
     Settings that need a restart come from `starting_with`, the values of the current pod template (None if there is no
@@ -113,7 +113,7 @@ def settings_file(wanted: DesiredCluster, *, starting_with: Json | None, present
     return yaml.safe_dump(restart, sort_keys=True)
 
 
-def _startup_settings(wanted: DesiredCluster, starting_with: Json | None) -> Json:
+def _startup_settings(wanted: Wanted, starting_with: Json | None) -> Json:
     return settings_requiring_restart(wanted) if starting_with is None else starting_with
 
 
@@ -134,7 +134,7 @@ def _select_settings(settings: Mapping[str, Any], *, live: bool) -> Json:
     return part
 
 
-def _render_optional_config(wanted: DesiredCluster, starting_with: Json | None) -> str:
+def _render_optional_config(wanted: Wanted, starting_with: Json | None) -> str:
     settings = broker_settings(wanted)
     tree: Json = {key: value for key, value in _startup_settings(wanted, starting_with).items() if key in _LISTENERS}
     for section, name in _OPTIONAL_KEYS:
@@ -170,7 +170,7 @@ def _is_valid_config(tree: Json) -> bool:
     return True
 
 
-def config_map(wanted: DesiredCluster, file: str, *, starting_with: Json | None = None) -> Json:
+def config_map(wanted: Wanted, file: str, *, starting_with: Json | None = None) -> Json:
     """Return the ConfigMap with the broker's configuration files. `starting_with` is as for `settings_file`."""
     return {
         "apiVersion": "v1",
@@ -180,7 +180,7 @@ def config_map(wanted: DesiredCluster, file: str, *, starting_with: Json | None 
     }
 
 
-def seed_config_map(wanted: DesiredCluster, *, voters_awaited: int) -> Json:
+def seed_config_map(wanted: Wanted, *, voters_awaited: int) -> Json:
     """Return the seed ConfigMap, which lets the first pod bootstrap the cluster and is deleted afterwards.
 
     Publishes are rejected until the cluster has `voters_awaited` voters, even from clients that bypass the Service.
@@ -193,12 +193,12 @@ def seed_config_map(wanted: DesiredCluster, *, voters_awaited: int) -> Json:
     }
 
 
-def peer_secret(wanted: DesiredCluster, secret: str) -> Json:
+def peer_secret(wanted: Wanted, secret: str) -> Json:
     """Return the Secret with which members authenticate each other."""
     return _secret(wanted, wanted.names.peer_secret, {SECRET_KEY: secret})
 
 
-def admin_secret(wanted: DesiredCluster, password: str) -> Json:
+def admin_secret(wanted: Wanted, password: str) -> Json:
     """Return the initial administrator's Secret, with the keys of the Kubernetes Service Binding specification."""
     names = wanted.names
     return _secret(
@@ -214,7 +214,7 @@ def admin_secret(wanted: DesiredCluster, password: str) -> Json:
     )
 
 
-def _secret(wanted: DesiredCluster, name: str, values: dict[str, str]) -> Json:
+def _secret(wanted: Wanted, name: str, values: dict[str, str]) -> Json:
     """Return a Secret with no owner reference. It must outlive the cluster resource, as retained volumes need it."""
     fields = metadata(wanted, name)
     del fields["ownerReferences"]

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, metadata, pod_metadata
+from sybline_operator.manifests.common import Wanted, metadata, pod_metadata
 from sybline_operator.manifests.workload import RESTRICTED, pod_security
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.part import SecretKeyRef
@@ -25,7 +25,7 @@ _STARTUP_PROBE: Final = {"exec": {"command": ["python3", "-c", _LISTENS]}, "peri
 _MOUNTED: Final = "/etc/sybline"  # each volume under its name
 
 
-def deployment(wanted: DesiredCluster) -> Json:
+def deployment(wanted: Wanted) -> Json:
     """Return the Deployment. One replica is enough, because the console is stateless."""
     spec, names = wanted.spec, wanted.names
     return {
@@ -52,7 +52,7 @@ def deployment(wanted: DesiredCluster) -> Json:
     }
 
 
-def _container(wanted: DesiredCluster) -> Json:
+def _container(wanted: Wanted) -> Json:
     spec = wanted.spec
     certificates = []
     if spec.tls.enabled:
@@ -84,14 +84,14 @@ def _container(wanted: DesiredCluster) -> Json:
     }
 
 
-def _proxy_environment(wanted: DesiredCluster) -> Json:
+def _proxy_environment(wanted: Wanted) -> Json:
     if (client := wanted.spec.console.oidc) is None or not client.proxy_url:
         return {}
     variables = {"https_proxy": client.proxy_url, "no_proxy": wanted.names.client_host}
     return {"env": [{"name": name, "value": value} for name, value in variables.items()]}
 
 
-def _sso_arguments(wanted: DesiredCluster) -> Iterator[str]:
+def _sso_arguments(wanted: Wanted) -> Iterator[str]:
     provider, client = wanted.spec.oidc, wanted.spec.console.oidc
     if provider is not None and client is not None:
         yield from (f"--oidc-issuer={client.issuer or provider.issuer}", f"--oidc-client-id={client.client_id}")
@@ -101,7 +101,7 @@ def _sso_arguments(wanted: DesiredCluster) -> Iterator[str]:
         yield from (f"--{name}={_MOUNTED}/{name}/value" for name in _sso_files(wanted))
 
 
-def _sso_files(wanted: DesiredCluster) -> dict[str, SecretKeyRef]:
+def _sso_files(wanted: Wanted) -> dict[str, SecretKeyRef]:
     """Return the Secret values for single sign-on, keyed by the name of their flag and volume."""
     provider, client = wanted.spec.oidc, wanted.spec.console.oidc
     if provider is None or client is None:
@@ -110,7 +110,7 @@ def _sso_files(wanted: DesiredCluster) -> dict[str, SecretKeyRef]:
     return {name: each for name, each in given.items() if each is not None}
 
 
-def _volumes(wanted: DesiredCluster) -> list[Json]:
+def _volumes(wanted: Wanted) -> list[Json]:
     """Return the certificates and the client secret as volumes."""
     volumes: list[Json] = []
     if wanted.spec.tls.enabled:
@@ -123,7 +123,7 @@ def _volumes(wanted: DesiredCluster) -> list[Json]:
     return volumes
 
 
-def service(wanted: DesiredCluster) -> Json:
+def service(wanted: Wanted) -> Json:
     """Return the Service behind `kubectl port-forward` and the Ingress."""
     return {
         "apiVersion": SERVICE[0],
@@ -136,7 +136,7 @@ def service(wanted: DesiredCluster) -> Json:
     }
 
 
-def ingress(wanted: DesiredCluster) -> Json:
+def ingress(wanted: Wanted) -> Json:
     """Return the console's Ingress for `spec.console.ingress`."""
     asked, name = wanted.spec.console.ingress, wanted.names.console
     backend = {"service": {"name": name, "port": {"name": "http"}}}

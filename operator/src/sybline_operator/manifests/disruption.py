@@ -3,12 +3,12 @@
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 
 BUDGET: Final = ("policy/v1", "PodDisruptionBudget")
 
 
-def disruption_budget(wanted: DesiredCluster, *, pods_needed: int) -> Json:
+def disruption_budget(wanted: Wanted, *, pods_needed: int) -> Json:
     """Return a PodDisruptionBudget that keeps `pods_needed` pods ready."""
     return {
         "apiVersion": BUDGET[0],
@@ -18,7 +18,7 @@ def disruption_budget(wanted: DesiredCluster, *, pods_needed: int) -> Json:
     }
 
 
-def service_account(wanted: DesiredCluster) -> Json:
+def service_account(wanted: Wanted) -> Json:
     """Return the pods' ServiceAccount, which has no permissions and no token."""
     return {
         "apiVersion": "v1",

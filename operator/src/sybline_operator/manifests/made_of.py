@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, digest
+from sybline_operator.manifests.common import Wanted, digest
 
 MADE_OF_ANNOTATION: Final = "sybline.io/made-of"
 
@@ -40,7 +40,7 @@ def read_template_summary(annotation: str) -> TemplateSummary | None:
         return None
 
 
-def summarise_template(wanted: DesiredCluster, settings: Json) -> TemplateSummary:
+def summarise_template(wanted: Wanted, settings: Json) -> TemplateSummary:
     """Summarise the desired template. `settings` are the broker settings that need a restart."""
     spec = wanted.spec
     scheduling = spec.scheduling.model_dump(exclude_defaults=True)

@@ -3,14 +3,14 @@
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.names import CLUSTER_LABEL
 
 API_VERSION: Final = "monitoring.coreos.com/v1"
 KIND: Final = "PodMonitor"
 
 
-def pod_monitor(wanted: DesiredCluster) -> Json:
+def pod_monitor(wanted: Wanted) -> Json:
     """Return the PodMonitor. It selects all member pods, including unready ones."""
     asked, names = wanted.spec.monitoring, wanted.names
     return {
@@ -27,7 +27,7 @@ def pod_monitor(wanted: DesiredCluster) -> Json:
     }
 
 
-def _scrape_scheme_and_tls(wanted: DesiredCluster) -> Json:
+def _scrape_scheme_and_tls(wanted: Wanted) -> Json:
     if not wanted.spec.tls.enabled:
         return {"scheme": "http"}
     trusted = {"configMap": {"name": wanted.names.client_ca_config_map, "key": "ca.crt"}}

@@ -7,7 +7,7 @@ from typing import Final
 from sybline.addresses import join_address
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.backup import BACKUP
-from sybline_operator.manifests.common import DesiredCluster, metadata
+from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.rest import rest_port
 from sybline_operator.names import (
     AMQP_PORT_NAME,
@@ -31,17 +31,17 @@ def _port(name: str) -> Json:
     return {"name": name, "port": PORTS[name], "targetPort": name, "protocol": "TCP"}
 
 
-def _grpc_port(wanted: DesiredCluster) -> Json:
+def _grpc_port(wanted: Wanted) -> Json:
     return {**_port("grpc"), "appProtocol": _app_protocol(wanted, plain="kubernetes.io/h2c")}
 
 
-def _rest_port(wanted: DesiredCluster) -> Json:
+def _rest_port(wanted: Wanted) -> Json:
     """Return the REST Service port. Its targetPort is numeric, because older pods lack the named port."""
     target, protocol = rest_port(wanted.spec), _app_protocol(wanted, plain="http")
     return {"name": "rest", "port": REST_PORT, "targetPort": target, "protocol": "TCP", "appProtocol": protocol}
 
 
-def _optional_port(wanted: DesiredCluster, name: str, *, plain: str) -> list[Json]:
+def _optional_port(wanted: Wanted, name: str, *, plain: str) -> list[Json]:
     """Return a list with the AMQP or management Service port, or [] if that listener is disabled.
 
     The targetPort is a name, so that during a rollout the Service skips old pods that do not declare the port.
@@ -52,12 +52,12 @@ def _optional_port(wanted: DesiredCluster, name: str, *, plain: str) -> list[Jso
     return [{"name": name, "port": port, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}]
 
 
-def _api_ports(wanted: DesiredCluster) -> list[Json]:
+def _api_ports(wanted: Wanted) -> list[Json]:
     """Return the ports of the HTTP APIs."""
     return [_rest_port(wanted), *_optional_port(wanted, MANAGEMENT_PORT_NAME, plain="http")]
 
 
-def peer_service(wanted: DesiredCluster) -> Json:
+def peer_service(wanted: Wanted) -> Json:
     """Return the headless Service. It includes unready pods, as members must reach each other to become ready."""
     return {
         "apiVersion": "v1",
@@ -80,13 +80,13 @@ def peer_service(wanted: DesiredCluster) -> Json:
     }
 
 
-def client_service(wanted: DesiredCluster, *, is_open: bool = True) -> Json:
+def client_service(wanted: Wanted, *, is_open: bool = True) -> Json:
     """Return the client Service. It has no endpoints unless `is_open` is set."""
     service = wanted.spec.service
     return _service(wanted, wanted.names.client_service, service, _client_ports(wanted, service), is_open=is_open)
 
 
-def external_service(wanted: DesiredCluster, service: ExternalService, *, is_open: bool = True) -> Json:
+def external_service(wanted: Wanted, service: ExternalService, *, is_open: bool = True) -> Json:
     """Return the Service for clients outside Kubernetes."""
     fixed = {name: {"nodePort": port} for name, port in service.node_ports if port}
     ports = [port | fixed.get(port["name"], {}) for port in _client_ports(wanted, service)]
@@ -96,18 +96,18 @@ def external_service(wanted: DesiredCluster, service: ExternalService, *, is_ope
     return body
 
 
-def http_service(wanted: DesiredCluster, *, is_open: bool = True) -> Json:
+def http_service(wanted: Wanted, *, is_open: bool = True) -> Json:
     """Return the internal Service for REST and the management API, used if the client Service omits them."""
     service = Service(ip_family_policy=wanted.spec.service.ip_family_policy)
     return _service(wanted, wanted.names.http_service, service, _api_ports(wanted), is_open=is_open)
 
 
-def _client_ports(wanted: DesiredCluster, service: Service) -> list[Json]:
+def _client_ports(wanted: Wanted, service: Service) -> list[Json]:
     apis = _api_ports(wanted) if service.has_http_apis else []
     return [_grpc_port(wanted), *apis, *_optional_port(wanted, AMQP_PORT_NAME, plain="tcp")]
 
 
-def _service(wanted: DesiredCluster, name: str, service: Service, ports: list[Json], *, is_open: bool) -> Json:
+def _service(wanted: Wanted, name: str, service: Service, ports: list[Json], *, is_open: bool) -> Json:
     ranges = service.load_balancer_source_ranges
     return {
         "apiVersion": "v1",
@@ -162,14 +162,14 @@ def _external_address(service: Json, port: Json) -> str | None:
     return f"<{node}>:{node_port}" if node_port else None
 
 
-def _app_protocol(wanted: DesiredCluster, *, plain: str) -> str:
+def _app_protocol(wanted: Wanted, *, plain: str) -> str:
     """Return the appProtocol of a port, for gateways and meshes. `plain` is the value without TLS."""
     # With "https", Azure's load balancers request a page as a health check. gRPC has no page, so they would reject
     # every client.
     return "tls" if wanted.spec.tls.enabled else plain
 
 
-def network_policy(wanted: DesiredCluster) -> Json:
+def network_policy(wanted: Wanted) -> Json:
     """Return the NetworkPolicy, which admits members, the operator, and the peers that the spec allows."""
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
@@ -207,7 +207,7 @@ def network_policy(wanted: DesiredCluster) -> Json:
     }
 
 
-def _sidecar_ports(wanted: DesiredCluster) -> list[Json]:
+def _sidecar_ports(wanted: Wanted) -> list[Json]:
     """Return the sidecars' declared container ports as NetworkPolicy ports."""
     return [
         {"protocol": port.get("protocol", "TCP"), "port": port["containerPort"]}
@@ -216,15 +216,15 @@ def _sidecar_ports(wanted: DesiredCluster) -> list[Json]:
     ]
 
 
-def _console_network_policy_peer(wanted: DesiredCluster) -> Json:
+def _console_network_policy_peer(wanted: Wanted) -> Json:
     return {"podSelector": {"matchLabels": wanted.names.console_selector}}
 
 
-def _backup_network_policy_peer(wanted: DesiredCluster) -> Json:
+def _backup_network_policy_peer(wanted: Wanted) -> Json:
     return {"podSelector": {"matchLabels": wanted.names.component_selector(BACKUP)}}
 
 
-def _operator_network_policy_peers(wanted: DesiredCluster) -> list[Json]:
+def _operator_network_policy_peers(wanted: Wanted) -> list[Json]:
     """Return the NetworkPolicy peer for the operator's pods, matched by both namespace and label."""
     if not wanted.operator_namespace:
         return []

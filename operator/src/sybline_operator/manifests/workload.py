@@ -12,7 +12,7 @@ from typing import Final
 from sybline.config.settings import environment_variable_of
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
-from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, DesiredCluster, digest, metadata
+from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
     CONFIG_DIRECTORY,
@@ -82,7 +82,7 @@ NODE: Final = "kubernetes.io/hostname"
 
 
 def stateful_set(
-    wanted: DesiredCluster,
+    wanted: Wanted,
     *,
     replicas: int,
     template: Json,
@@ -126,7 +126,7 @@ def stateful_set(
     }
 
 
-def new_claim_metadata(wanted: DesiredCluster) -> Json:
+def new_claim_metadata(wanted: Wanted) -> Json:
     """Return the metadata of the claim template of a new StatefulSet."""
     given = wanted.spec.common_metadata
     about = {"name": "data", "annotations": {_CLAIM_DIGEST_ANNOTATION: _digest_of(given)} if _digest_of(given) else {}}
@@ -146,7 +146,7 @@ def _digest_of(given: Metadata) -> str:
     return digest(given.model_dump()) if given.labels or given.annotations else ""
 
 
-def pod_template(wanted: DesiredCluster) -> Json:
+def pod_template(wanted: Wanted) -> Json:
     """Return the pod template that the spec asks for, with its hash as an annotation."""
     names, extra = wanted.names, wanted.spec.pod_template
     settings = settings_requiring_restart(wanted)
@@ -191,7 +191,7 @@ def amqp_port_of(template: Json) -> int | None:
     return next((int(port["containerPort"]) for port in ports if port.get("name") == AMQP_PORT_NAME), None)
 
 
-def _member_pod_spec(wanted: DesiredCluster) -> Json:
+def _member_pod_spec(wanted: Wanted) -> Json:
     spec, names = wanted.spec, wanted.names
     scheduling = spec.scheduling
     spread = scheduling.topology_spread_constraints
@@ -229,7 +229,7 @@ def _member_pod_spec(wanted: DesiredCluster) -> Json:
     return pod
 
 
-def _topology_spread(wanted: DesiredCluster) -> list[Json]:
+def _topology_spread(wanted: Wanted) -> list[Json]:
     """Return the default topology spread constraints, because members on one node fail together."""
     return [
         {
@@ -242,7 +242,7 @@ def _topology_spread(wanted: DesiredCluster) -> list[Json]:
     ]
 
 
-def _anti_affinity(wanted: DesiredCluster) -> Json:
+def _anti_affinity(wanted: Wanted) -> Json:
     """Return a preferred pod anti-affinity across nodes, as a fallback for the topology spread constraints.
 
     The scheduler ignores nodes that lack the label of any spread constraint. Many clusters have no zones, so it would
@@ -253,7 +253,7 @@ def _anti_affinity(wanted: DesiredCluster) -> Json:
     return {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [wish]}}
 
 
-def _broker_container(wanted: DesiredCluster) -> Json:
+def _broker_container(wanted: Wanted) -> Json:
     names, ports = wanted.names, {**PORTS, **wanted.spec.optional_ports}
     return {
         "name": BROKER,
@@ -300,7 +300,7 @@ def _broker_container(wanted: DesiredCluster) -> Json:
     }
 
 
-def pepper_variables(wanted: DesiredCluster) -> list[Json]:
+def pepper_variables(wanted: Wanted) -> list[Json]:
     """Return the environment variable for the password pepper, or [] if none is configured."""
     secret = wanted.spec.pepper_secret_ref
     if secret is None:
@@ -309,7 +309,7 @@ def pepper_variables(wanted: DesiredCluster) -> list[Json]:
     return [{"name": "SYBLINE_PASSWORDS__PEPPER", "valueFrom": source}]
 
 
-def _definitions_file_variables(wanted: DesiredCluster) -> list[Json]:
+def _definitions_file_variables(wanted: Wanted) -> list[Json]:
     """Return the environment variable with the path of the definitions file.
 
     The path is not in the shared configuration file, because pods with an older template do not mount the directory and
@@ -332,12 +332,12 @@ def _field_ref(path: str) -> Json:
     return {"fieldRef": {"fieldPath": path}}
 
 
-def _probe(wanted: DesiredCluster, path: str) -> Json:
+def _probe(wanted: Wanted, path: str) -> Json:
     scheme = "HTTPS" if wanted.spec.tls.enabled else "HTTP"
     return {"httpGet": {"path": path, "port": "http", "scheme": scheme}, "timeoutSeconds": 3}
 
 
-def _startup_probe(wanted: DesiredCluster) -> Json:
+def _startup_probe(wanted: Wanted) -> Json:
     """Return the startup probe, which holds off the other probes while a member replays its log."""
     connection = f'HTTPConnection("127.0.0.1", {HTTP_PORT})'
     if wanted.spec.tls.enabled:  # The member connects to itself, so no verification is needed.
@@ -347,7 +347,7 @@ def _startup_probe(wanted: DesiredCluster) -> Json:
     return {"exec": {"command": command}, "periodSeconds": 2, "timeoutSeconds": ATTEMPT_S, "failureThreshold": 6}
 
 
-def _optional_volumes(wanted: DesiredCluster) -> Iterator[tuple[str, Json]]:
+def _optional_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     """Yield (mount path, volume) for each enabled feature that needs files: TLS, logins, Redis and definitions.
 
     Each is a whole directory, because files mounted by `subPath` are never updated.
@@ -380,7 +380,7 @@ def _projected_volume(name: str, sources: list[Json]) -> Json:
     return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
 
 
-def pod_security(wanted: DesiredCluster) -> Json:
+def pod_security(wanted: Wanted) -> Json:
     """Return the security context of every kind of pod."""
     ids = () if wanted.spec.run_as_platform_user else ("runAsUser", "runAsGroup", "fsGroup")
     return {"runAsNonRoot": True, **dict.fromkeys(ids, USER_ID), "seccompProfile": {"type": "RuntimeDefault"}}

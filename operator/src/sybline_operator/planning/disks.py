@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
-from sybline_operator.manifests.common import DesiredCluster
+from sybline_operator.manifests.common import Wanted
 from sybline_operator.names import KIND
 from sybline_operator.planning.observation import ObservedClaim, ObservedCluster
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
@@ -94,7 +94,7 @@ def _claims_in_use(seen: ObservedCluster) -> list[ObservedClaim]:
     return [claim for claim in found if claim is not None and claim.is_expandable]
 
 
-def pvc_owner_patches(wanted: DesiredCluster, seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
+def pvc_owner_patches(wanted: Wanted, seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
     """Yield the claims whose owners do not match `storage.retention.onDelete`, each with its patch."""
     owner = {**wanted.owner.reference(), "controller": False}
     for claim in seen.claims.values():

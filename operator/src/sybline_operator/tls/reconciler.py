@@ -22,7 +22,7 @@ from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
@@ -69,7 +69,7 @@ class CertificateReconciler:
     def __init__(
         self,
         api: KubernetesApi,
-        wanted: DesiredCluster,
+        wanted: Wanted,
         recorder: EventRecorder,
         *,
         now: datetime,

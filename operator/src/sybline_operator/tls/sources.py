@@ -18,7 +18,7 @@ from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
-from sybline_operator.manifests.common import DesiredCluster, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls import self_signed
@@ -51,7 +51,7 @@ class SourceKeyMaterial:
 class Source:
     """Obtains the members' certificate from the operator's CA, cert-manager or a Secret, as `spec.tls.mode` selects."""
 
-    def __init__(self, api: KubernetesApi, wanted: DesiredCluster, recorder: EventRecorder, *, now: datetime) -> None:
+    def __init__(self, api: KubernetesApi, wanted: Wanted, recorder: EventRecorder, *, now: datetime) -> None:
         self._api = api
         self._wanted = wanted
         self._recorder = recorder
