@@ -135,7 +135,7 @@ async def test_the_default_queue_type_applies_to_a_declaration_without_one(amqp)
 
 
 @pytest.mark.parametrize("fields", [{"owner": {"data": "of nobody"}}, {"expected_owner": "x" * 2_000}])
-async def test_set_claim_rpc_rejects_an_invalid_owner(amqp, fields):
+async def test_setting_a_resource_owner_rejects_an_unnamed_owner_or_an_oversized_expected_owner(amqp, fields):
     async with amqp.api.client() as client:
         with refused("INVALID_ARGUMENT"):
             await call(client, "", "SetClaim", name="exchange/x", **fields)

@@ -37,7 +37,9 @@ def programs(page: str) -> list[str]:
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/getting-started.md"])
-async def test_documented_programs_work(cluster: Cluster, tmp_path: Path, page: str) -> None:
+async def test_python_examples_of_the_readme_and_getting_started_page_deliver_a_message(
+    cluster: Cluster, tmp_path: Path, page: str
+) -> None:
     [program] = programs(page)
     program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
     (tmp_path / "client.py").write_text(program)

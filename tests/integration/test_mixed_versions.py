@@ -171,7 +171,7 @@ async def publish_on_own_stream(broker: sybline.Broker) -> None:
         await publisher.send("unrouted", b"batched", ttl=60)
 
 
-async def test_publish_options_are_rejected_while_a_member_runs_release_0_2(
+async def test_delayed_publish_is_rejected_while_a_member_runs_release_0_2(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster()

@@ -238,7 +238,7 @@ async def test_ack_is_idempotent(client: Client) -> None:
     await client.batch_ack("q20", [message_id])
 
 
-async def test_large_messages_are_split_over_responses_within_the_limit(client: Client) -> None:
+async def test_fetch_returns_fewer_messages_to_stay_within_the_response_size_limit(client: Client) -> None:
     await client.create_queue("q21")
     for number in range(6):
         await client.publish("q21", bytes([number]) * MEGABYTE)

@@ -11,7 +11,7 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 pytestmark = pytest.mark.integration
 
 
-async def test_user_logs_in_and_calls_methods_from_a_browser(tmp_path: Path) -> None:
+async def test_user_logs_in_and_calls_the_rest_api_from_a_browser(tmp_path: Path) -> None:
     with Cluster(tmp_path, members=1) as cluster:
         await cluster.start_and_wait()
         async with chromium() as browser:

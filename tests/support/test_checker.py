@@ -47,7 +47,7 @@ def assert_only(report: Report, kind: str, number: int = 1) -> None:
     assert {k: report.number(k) for k in KINDS if report.number(k)} == {kind: number}, str(report)
 
 
-def test_a_clean_history_has_no_findings() -> None:
+def test_history_with_every_message_delivered_and_acked_once_has_no_violations() -> None:
     report = checked(clean_history())
     assert report.is_clean, str(report)
     assert report.counts["confirmed"] == 20
@@ -110,7 +110,7 @@ def test_publish_with_unknown_outcome_may_or_may_not_be_delivered() -> None:
     assert checked(history).is_clean
 
 
-def test_overlapping_leases_are_reported() -> None:
+def test_message_leased_to_two_consumers_at_once_is_reported() -> None:
     history = clean_history()
     late = replace(history.answers[4], start=8.0, end=8.1)
     history.answers[4] = late

@@ -38,7 +38,9 @@ async def test_a_stopping_member_sends_nothing_after_a_close_ok(member: Amqp) ->
     assert (await client.wait_for_end()).name == END
 
 
-async def test_failed_login_sends_close_only_with_the_client_capability(member: Amqp) -> None:
+async def test_failed_login_gets_connection_close_only_if_the_client_supports_authentication_failure_close(
+    member: Amqp,
+) -> None:
     assert ending(await (await member.dial()).log_in(password="wrong")) == ("connection", 403)
     assert (await (await member.dial()).log_in(password="wrong", properties={"capabilities": {}})).name == END
 

@@ -109,7 +109,7 @@ STEP = FRAME_BYTES_MIN - FRAME_OVERHEAD_BYTES
 
 
 @pytest.mark.parametrize("size", [0, 1, STEP - 1, STEP, STEP + 1, 2 * STEP, 2 * STEP + 1])
-def test_pamqp_reads_a_message_from_frames_within_the_limit(size: int) -> None:
+def test_message_is_split_into_frames_within_frame_max_that_pamqp_can_decode(size: int) -> None:
     body, chunks = (bytes(range(251)) * 40)[:size], []
     method = encode_method(BasicDeliver("tag", 7, True, "x", "key"))
     append_message(chunks, 9, method, frames.encode_properties({"app_id": "app"}), memoryview(body), FRAME_BYTES_MIN)

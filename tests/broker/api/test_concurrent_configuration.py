@@ -48,7 +48,7 @@ async def test_concurrent_changes_cannot_combine_to_conflicting_options(
         await call_as(client, "ConfigureQueue", name="q", options={"retry_delay_max_ms": 5_000})
 
 
-async def test_change_is_aborted_after_repeated_conflicts(
+async def test_configure_queue_is_aborted_if_concurrent_calls_keep_changing_the_options(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     overtake(api, monkeypatch, (ConfigureQueue(api.admin, "q", size, -1, 0) for size in count(1)))

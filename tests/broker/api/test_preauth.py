@@ -78,7 +78,9 @@ async def test_evicting_an_unauthenticated_call_that_just_timed_out_still_raises
         await late
 
 
-async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_oldest_unauthenticated_call_awaiting_its_request_is_evicted_at_a_limit_shared_by_all_rpcs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Each pending request can have the maximum size, so the limit applies across all methods."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 2)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
@@ -94,7 +96,9 @@ async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatc
     await asyncio.wait(calls)
 
 
-async def test_pending_requests_are_not_evicted_during_their_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_calls_awaiting_a_request_are_not_evicted_during_their_grace_period(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """On a busy machine, thousands of calls may arrive before the first request reaches the event loop."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
@@ -136,7 +140,9 @@ async def test_unauthenticated_requests_have_a_small_size_limit(client: Client, 
             pass
 
 
-async def test_unauthenticated_requests_have_a_short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_call_that_sends_no_request_times_out_before_its_deadline(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MAX", 0.0)
     async with asyncio.timeout(60):
         with pytest.raises(CallError, match="timed out waiting for the request body"):

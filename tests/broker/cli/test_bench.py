@@ -50,7 +50,7 @@ def test_bench_fleet_rejects_fewer_consumers_than_queues(
 
 
 @pytest.mark.parametrize(("cores", "is_advised"), [(0.3, False), (0.95, True)])
-def test_fleet_benchmark_reports_when_it_is_itself_the_bottleneck(cores: float, is_advised: bool) -> None:
+def test_bench_fleet_advises_more_processes_if_its_own_cpu_use_is_near_one_core(cores: float, is_advised: bool) -> None:
     shown = BenchResults("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
     assert f"this process used {cores:.2f} cores" in shown
     assert ("run several at once" in shown) == is_advised

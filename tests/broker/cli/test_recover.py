@@ -103,7 +103,7 @@ def test_recovery_advises_a_normal_start_if_a_majority_survives(
 
 
 @pytest.mark.parametrize("kind", ["missing", "empty", "foreign"])
-def test_non_member_directory_gives_one_error_line(
+def test_missing_empty_or_invalid_data_directory_gives_one_error_line(
     kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "data"

@@ -153,7 +153,7 @@ async def test_handlers_run_concurrently_and_an_exception_fails_only_its_message
     ]
 
 
-async def test_threads_run_concurrently_and_finish_their_messages_when_one_fails(api: Api) -> None:
+async def test_handler_threads_run_concurrently_and_the_others_still_ack_when_one_raises(api: Api) -> None:
     failed = threading.Event()
     all_in_work = threading.Barrier(3, timeout=WAIT_S)
 
@@ -251,7 +251,7 @@ async def cancel_work(messages: consumer.Consumer) -> None:
     await asyncio.wait((working,))
 
 
-async def test_exit_during_processing_counts_no_failed_attempt(api: Api) -> None:
+async def test_client_exit_while_handling_a_message_requeues_it_without_counting_a_failed_attempt(api: Api) -> None:
     def exit_at_once() -> None:
         with connect(api).blocking() as broker:
             for message in broker.consume("q"):
@@ -292,7 +292,7 @@ async def test_buffered_messages_are_requeued_when_a_consumer_closes(api: Api, b
     assert (stats.ready, stats.leased) == (2, 0)
 
 
-async def test_committed_ack_survives_a_consume_rpc_failure(
+async def test_consume_rpc_failure_reports_a_lost_lease_only_for_unacked_messages(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)

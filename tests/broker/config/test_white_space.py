@@ -75,7 +75,7 @@ def test_trailing_whitespace_in_data_dir_is_stripped_unless_the_unstripped_path_
     assert len(error.value.problems) == 1
 
 
-def test_command_line_path_handles_whitespace_like_other_sources(tmp_path: Path) -> None:
+def test_trim_path_strips_whitespace_unless_the_unstripped_path_exists(tmp_path: Path) -> None:
     written = f"{tmp_path}/dev_data\r"
     assert trim_path(written) == tmp_path / "dev_data"
     Path(written).mkdir()

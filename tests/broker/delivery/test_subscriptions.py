@@ -34,7 +34,7 @@ async def pass_time(scene, milliseconds, *, alive=(0, 1)):
         scene.log.apply(Tick())
 
 
-async def test_standby_consumers_write_no_entries_and_take_over_in_order():
+async def test_standby_consumer_adds_no_raft_entries_and_gets_messages_in_order_after_failover():
     scene = scene_with(single_active_consumer=True)
     first = await scene.consume(1, "t")
     second = await scene.consume(10, "t", member=1)

@@ -68,7 +68,7 @@ async def test_single_member_becomes_leader_immediately(tmp_path: Path) -> None:
         assert not await member.transfer_leadership(deadline_s=DEADLINE_S)
 
 
-async def test_commands_of_one_loop_iteration_share_one_write_and_one_append(tmp_path: Path) -> None:
+async def test_concurrent_proposals_share_fsyncs_and_one_append_entries_message(tmp_path: Path) -> None:
     durations = Durations()
     async with running(Group(tmp_path, observer=durations)) as group:
         leader = await group.leader()
@@ -148,7 +148,7 @@ async def test_full_segments_roll_over_without_rejecting_a_command(tmp_path: Pat
         assert messages(leader) == 160
 
 
-async def test_cancelled_caller_leaks_no_state(tmp_path: Path) -> None:
+async def test_cancelled_proposals_and_read_barriers_do_not_stay_pending(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         for member in (await group.leader(), *(await group.followers())):
             calls = [
@@ -231,7 +231,7 @@ async def test_rejected_command_is_freed_without_garbage_collection(tmp_path: Pa
         assert all(isinstance(each.exception(), NotApplied) for each in waiting)
 
 
-async def test_a_stop_completes_all_waiting_calls(tmp_path: Path) -> None:
+async def test_stopping_a_member_fails_pending_proposals_reads_and_waits_for_a_leader(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader, handed_over = await propose_without_majority(group, deadline_s=60)
         read = asyncio.create_task(leader.barrier(deadline_s=60))

@@ -89,7 +89,7 @@ def test_installing_or_aborting_a_snapshot_deletes_no_files_on_the_event_loop(
     assert entries_of(target) == {i: source.entry(i) for i in range(source.first, 51)}
 
 
-def test_member_can_write_right_after_a_snapshot_although_obsolete_files_fill_its_disk(
+def test_member_can_append_right_after_installing_a_snapshot_although_obsolete_files_fill_its_disk(
     source: Journal, target: Journal, disk: SimulatedDisk
 ) -> None:
     install = send_image(source, target, 100)

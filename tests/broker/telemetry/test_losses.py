@@ -18,13 +18,13 @@ def test_message_over_its_delivery_limit_logs_a_warning_and_a_purge_logs_at_info
     ]
 
 
-def test_removal_log_line_names_the_virtual_host_unless_it_is_the_default() -> None:
+def test_log_line_for_purged_messages_names_the_virtual_host_unless_it_is_the_default() -> None:
     with capture_logs() as lines:
         log_loss_counts({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
     assert [line.get("vhost") for line in lines] == [None, "shop", "(deleted)"]
 
 
-def test_removals_beyond_the_log_line_limit_are_summed_in_one_line() -> None:
+def test_dropped_message_counts_beyond_the_log_line_limit_are_summed_in_one_line() -> None:
     losses = {Loss(f"q{number}", "delivery_limit"): number + 1 for number in range(LOSS_LINES_MAX + 5)}
     with capture_logs() as lines:
         log_loss_counts(losses, {})

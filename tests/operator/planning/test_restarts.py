@@ -284,7 +284,7 @@ def test_approval_policy_requires_approval_of_the_exact_template(approved: bool)
 
 
 @pytest.mark.parametrize("rules", [Restarts(policy="Approval"), Restarts(windows=[window("22:00", 4)])])
-def test_a_change_that_is_undone_before_a_restart_needs_no_approval(rules: Restarts) -> None:
+def test_reverting_a_spec_change_needs_no_approval_unless_a_pod_was_already_restarted(rules: Restarts) -> None:
     """Otherwise the next pod that is drained would come back with a template that is no longer wanted."""
     old, new = wanted(image="sybline:1"), wanted(image="sybline:2")
     untouched = running(old, old, old, template=new)
@@ -310,7 +310,7 @@ def test_change_waits_for_the_next_maintenance_window(policy: str) -> None:
     assert by_night.to_status()["nextWindow"] is None
 
 
-def test_stored_pending_restart_causes_no_further_status_write() -> None:
+def test_unchanged_pending_restart_causes_no_further_status_update() -> None:
     status = {"pendingRestart": pending(wanted("sybline:1"), wanted("sybline:2")).to_status()}
     assert has_changed(status, {})
     stored = {key: value for key, value in status["pendingRestart"].items() if value is not None}

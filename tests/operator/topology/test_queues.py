@@ -244,7 +244,7 @@ async def test_invalid_spec_creates_nothing_and_errors_use_spec_field_names(worl
     ("exchange", "reason"),
     [("shop.dead", "Applied"), *((each, "NotAllowed") for each in ("billing.dead", "", "sybline"))],
 )
-async def test_tenant_arguments_cannot_set_a_dead_letter_target_outside_its_prefix(
+async def test_x_dead_letter_exchange_outside_the_tenant_name_prefix_is_rejected(
     world: World, exchange: str, reason: str
 ) -> None:
     arguments = {"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "billing.paid"}

@@ -301,7 +301,9 @@ def test_state_version_1_rejects_logins_above_the_session_limits(monkeypatch: py
     assert replicas.login("ann", "ann-3")
 
 
-def test_longest_idle_session_without_leases_is_evicted(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_per_user_session_limit_evicts_the_longest_idle_session_without_unacked_messages(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Jobs that never log out do not lock out their user, nor the administrator (S-8)."""
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 4)
     replicas.publish("q")
@@ -320,7 +322,7 @@ def test_longest_idle_session_without_leases_is_evicted(replicas: Replicas, monk
     assert replicas.holder_of("root") is None
 
 
-def test_a_login_is_rejected_if_all_sessions_of_the_user_lease_messages(
+def test_login_at_the_per_user_session_limit_is_rejected_if_every_session_has_unacked_messages(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 2)

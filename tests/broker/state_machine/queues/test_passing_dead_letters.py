@@ -79,7 +79,7 @@ def test_unroutable_dead_letter_blocks_only_dead_letters_with_the_same_routing_k
     assert delays.take("reports") == ids[::2] + later
 
 
-def test_full_target_blocks_only_its_own_dead_letters_and_gets_them_in_order() -> None:
+def test_full_dead_letter_queue_blocks_only_messages_routed_to_it_and_later_gets_them_in_order() -> None:
     delays = DelayQueue()
     delays.declare("small", size=1)
     for route, queue in (("a", "small"), ("b", "small"), ("c", "small"), ("mail", "mail")):
