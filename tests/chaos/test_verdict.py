@@ -21,7 +21,7 @@ def outcome_of(*rounds: Round) -> Outcome:
     return Outcome(Report(findings=[], counts={}), chaos, missing_activity=[])
 
 
-def test_slow_failover_fails_the_run_with_its_round_and_duration() -> None:
+def test_slow_failover_fails_the_chaos_run_and_the_summary_shows_its_round_and_duration() -> None:
     in_time = Round(1, KILL, "leader 2", was_leader=True, gap_s=FAILOVER_S_MAX)
     late = Round(2, KILL, "leader 3", was_leader=True, gap_s=LATE_S)
     assert outcome_of(in_time).is_good

@@ -108,7 +108,7 @@ def require_enforcement(kube: Kube, client: ProbePod, address: str) -> None:
     kube.kubectl("delete", "networkpolicy", "deny-all")
 
 
-def test_network_policy_admits_configured_pods_and_the_operator(
+def test_network_policy_opens_client_ports_by_default_and_empty_allow_lists_admit_only_members_and_operator(
     api: KubernetesApi, names: Names, elsewhere: Kube
 ) -> None:
     here = Kube(names.namespace)

@@ -144,7 +144,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield Site(source[1].address, stack.enter_context(FaultyS3()), restored[1].data_dir)
 
 
-def test_short_store_outage_does_not_affect_backups(site: Site) -> None:
+def test_backup_commands_succeed_despite_a_short_s3_outage(site: Site) -> None:
     for command, point, faults in site.trials([(503, 500, RESET)]):
         site.fail(range(point, point + OUTAGE_REQUESTS), faults[point % len(faults)])
         assert site.run(command) == 0
@@ -192,7 +192,9 @@ def test_prune_keeps_older_backups_if_the_newest_is_deleted_concurrently(site: S
     assert [*site.check()] == [0, 1, 2]
 
 
-def test_denied_download_is_not_reported_as_damage(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_expired_s3_token_makes_verify_report_backups_as_unverified_instead_of_damaged(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
     site.reset()
     site.s3.fault = lambda each: "ExpiredToken" if "/chunks/" in each.key or site.ids[0] in each.key else None
     assert site.run("verify") == 1

@@ -261,7 +261,7 @@ async def test_exchange_pages_show_routed_and_unroutable_rates(page: Page, amqp:
     await expect(page.locator(".legend .key")).to_have_text(["routed 5.0", "unroutable 0.5"])
 
 
-async def test_a_headers_exchange_is_bound_traced_and_published_to(page: Page, amqp: Amqp) -> None:
+async def test_console_can_bind_trace_routes_and_publish_on_a_headers_exchange(page: Page, amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="eu", durable=True)
     await log_in(page)

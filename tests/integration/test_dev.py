@@ -233,7 +233,7 @@ async def test_dev_exits_with_the_reason_if_a_member_cannot_start(dev: Callable[
     assert running.out == ""
 
 
-async def test_stuck_member_is_reported_with_its_last_log_line(tmp_path: Path) -> None:
+async def test_member_readiness_timeout_error_includes_the_members_last_log_line(tmp_path: Path) -> None:
     first = free_port(block=30)
     options = DevOptions(
         members=3,

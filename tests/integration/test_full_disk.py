@@ -161,7 +161,9 @@ async def test_killed_member_restarts_on_a_full_disk_without_losing_acknowledged
 
 
 @pytest.mark.parametrize("disks", ["btrfs"], indirect=True)
-async def test_members_ack_and_restart_on_full_btrfs_disks(cluster: Cluster, disks: SmallDisks) -> None:
+async def test_consumer_acks_and_a_member_restart_succeed_on_full_btrfs_disks(
+    cluster: Cluster, disks: SmallDisks
+) -> None:
     async with await logged_in(cluster[1].address) as client:
         await client.create_queue(QUEUE)
         publisher = Publisher(client)

@@ -68,7 +68,7 @@ def _idle_timeouts() -> str:
     return f"grpc_read_timeout {IDLE_S}s; client_body_timeout {IDLE_S}s;"
 
 
-async def test_handler_keeps_its_lease_beyond_the_proxy_idle_timeout(
+async def test_consumer_can_ack_a_message_after_processing_it_for_longer_than_the_proxy_idle_timeout(
     proxy: Proxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.25)

@@ -70,7 +70,9 @@ def test_restart_evicts_the_pod_with_a_uid_precondition(stub: ApiStub) -> None:
         {"disruptionsAllowed": 1},  # in the meantime
     ],
 )
-def test_restart_waits_while_a_drain_evicts_another_member(stub: ApiStub, told: Json) -> None:
+def test_denied_eviction_postpones_the_restart_if_the_pdb_status_is_stale_or_shows_another_disruption(
+    stub: ApiStub, told: Json
+) -> None:
     stub.objects[BUDGET] = {"metadata": {"generation": 2}, "status": CALM | told}
     refuse(stub, 429)
     assert restart(stub, cluster(3)) == ""

@@ -17,7 +17,7 @@ def test_simulator_detects_each_disabled_raft_rule(mutation: Mutation) -> None:
     assert find(mutation, [known] if known else [], OTHER_RUNS) is not None
 
 
-def test_a_mutation_is_undone_afterwards() -> None:
+def test_mutated_function_is_restored_when_the_mutation_context_exits() -> None:
     mutation = MUTATIONS[0]
     change = mutation.changes[0]
     before = vars(change.owner)[change.function].__code__

@@ -65,7 +65,7 @@ async def test_publishes_during_a_commit_are_batched_into_the_next_commit_in_ord
     assert await drain(first) == [b"%d" % number for number in range(7)]
 
 
-async def test_publishes_exceeding_one_batch_are_all_confirmed(member: Amqp) -> None:
+async def test_more_publishes_than_fit_in_one_batch_are_all_confirmed(member: Amqp) -> None:
     channel, count = await confirming(member, arguments={"x-max-priority": 3}), limits.MARKED_ROWS_MAX + 5
     member.api.log.released.clear()
     for number in range(count):
@@ -102,7 +102,9 @@ async def test_publish_batch_rejected_by_overload_is_retried_ahead_of_later_mess
     assert await drain(channel) == [bytes(size), b"later"]
 
 
-async def test_retries_end_at_the_deadline_and_close_the_connection(member: Amqp) -> None:
+async def test_publish_without_a_leader_is_retried_until_its_deadline_and_then_closes_the_connection(
+    member: Amqp,
+) -> None:
     channel = await confirming(member)
     member.api.log.error = NoLeader()
     channel.publish("q", b"1")
@@ -159,7 +161,7 @@ async def test_byte_limited_queue_stores_exactly_the_confirmed_publishes(member:
     assert await drain(channel) == [body for body, outcome in zip(bodies, outcomes, strict=True) if outcome == "ack"]
 
 
-async def test_message_that_closes_its_channel_is_never_confirmed(member: Amqp) -> None:
+async def test_publish_to_a_missing_exchange_closes_its_channel_without_a_confirm(member: Amqp) -> None:
     channel = await confirming(member)
     other = await channel.client.channel()
     await other.call("confirm.select")

@@ -80,7 +80,9 @@ def test_timestamp_that_does_not_round_trip_as_a_number_stays_a_header() -> None
 
 @pytest.mark.slow
 @given(PROPERTIES)
-def test_amqp_properties_keep_their_bytes_and_every_header_is_translated(properties: dict[str, Any]) -> None:
+def test_amqp_properties_round_trip_unchanged_and_headers_convert_to_grpc_text_bytes_or_json(
+    properties: dict[str, Any],
+) -> None:
     encoded = frames.encode_properties(properties)
     assert read_properties(amqp_header_set(encoded)) == encoded
     translated = from_amqp(encoded)

@@ -41,7 +41,9 @@ async def test_ack_removes_and_nack_requeues(client: Client, other: Client, queu
     await client.ack(queue, three)
 
 
-async def test_batch_ack_is_one_command_with_id_ranges(api: Api, client: Client, queue: str) -> None:
+async def test_batch_ack_or_nack_is_one_raft_command_with_consecutive_ids_merged_into_a_range(
+    api: Api, client: Client, queue: str
+) -> None:
     ids = await ids_of(client, queue)
     await client.batch_nack(queue, ids)
     await client.fetch(queue)
@@ -115,7 +117,9 @@ async def test_consumer_can_still_ack_or_nack_a_message_after_its_lease_expired(
 
 
 # --- batches with failures ---
-async def test_batch_applies_valid_ids_and_reports_the_rest(client: Client, other: Client, queue: str) -> None:
+async def test_batch_ack_acks_the_valid_ids_and_lists_the_failed_ids_in_its_error(
+    client: Client, other: Client, queue: str
+) -> None:
     ids = await ids_of(client, queue)
     await client.publish(queue, b"d")
     [held_by_other] = await ids_of(other, queue)
@@ -143,7 +147,7 @@ async def test_duplicate_ids_in_a_batch_count_once(client: Client, queue: str) -
         await client.batch_ack(queue, [FOREIGN, NEVER, FOREIGN, NEVER])
 
 
-async def test_many_bad_ids_give_a_short_error_with_the_correct_status(client: Client, queue: str) -> None:
+async def test_batch_ack_error_lists_only_ten_of_10000_unknown_ids(client: Client, queue: str) -> None:
     ids = [number.to_bytes(16, "big") for number in range(limits.BATCH_IDS_MAX)]
     with refused("FAILED_PRECONDITION", "10000 of 10000 ids could not be settled: ") as info:
         await client.batch_ack(queue, ids)

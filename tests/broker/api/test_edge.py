@@ -85,7 +85,9 @@ async def test_an_unknown_token_is_looked_up_at_the_leader_before_it_is_rejected
     assert api.log.barriers == 1
 
 
-async def test_username_and_token_must_match_and_their_first_values_are_used(api: Api, client: Client) -> None:
+async def test_token_must_belong_to_the_username_and_the_first_of_duplicate_auth_headers_is_used(
+    api: Api, client: Client
+) -> None:
     token = dict(client.metadata)["syb-token"]
     await api.add_user("ann")
     async with Client(api.address) as elsewhere:
@@ -192,7 +194,9 @@ async def test_failed_rpc_returns_an_error_status_instead_of_a_false_result(
 
 
 @pytest.mark.parametrize("method", WITH_SESSION)
-async def test_every_call_returns_the_legacy_no_leader_error(api: Api, client: Client, method: str) -> None:
+async def test_authenticated_rpcs_fail_with_the_legacy_error_text_when_there_is_no_leader(
+    api: Api, client: Client, method: str
+) -> None:
     api.log.error = NoLeader("transport: Error while dialing dial tcp")
     with refused("UNAVAILABLE", NO_LEADER) as info:
         await client.call(method, METHODS[method])
@@ -333,7 +337,7 @@ async def test_rejected_calls_are_counted_with_their_code(api: Api, client: Clie
         ("/sybline.v1.Streams/Publish", frame(1, b"x" * 1_000_000).SerializeToString()),
     ],
 )
-async def test_rejected_request_is_freed(api: Api, client: Client, path: str, request_: bytes) -> None:
+async def test_rejected_requests_do_not_leak_memory(api: Api, client: Client, path: str, request_: bytes) -> None:
     async def send(times: int) -> None:
         for _ in range(times):
             with pytest.raises(grpc.aio.AioRpcError):
@@ -353,7 +357,7 @@ async def test_rejected_request_is_freed(api: Api, client: Client, path: str, re
         gc.enable()
 
 
-async def test_a_rejected_call_is_freed_with_its_unread_data(client: Client) -> None:
+async def test_rejected_rpc_leaks_no_context_or_stream_object(client: Client) -> None:
     def count_calls() -> int:
         kinds = map(type, gc.get_objects())
         return sum(kind.__name__ in ("_ServicerContext", "Stream") and hasattr(kind, "peer") for kind in kinds)

@@ -105,7 +105,9 @@ async def test_route_trace_is_truncated_at_200_hops(api: Api, client: Client) ->
     assert (len(route.hops), len(route.queues), route.partial) == (200, 250, True)
 
 
-async def test_a_trace_leaves_out_what_the_user_may_not_see(api: Api, broker: sybline.Broker, client: Client) -> None:
+async def test_route_trace_hides_queues_and_exchanges_the_user_has_no_permission_for(
+    api: Api, broker: sybline.Broker, client: Client
+) -> None:
     for name in ("shop.x", "bank.x"):
         await broker.create_exchange(name, "fanout")
     await broker.create_queue("bank.q", dead_letter_routing_key="shop.behind")
@@ -125,7 +127,9 @@ async def test_a_trace_leaves_out_what_the_user_may_not_see(api: Api, broker: sy
                 await trace(ann, exchange, key)
 
 
-async def test_a_trace_does_not_reveal_whether_a_queue_in_cc_exists(api: Api, client: Client) -> None:
+async def test_route_trace_is_denied_if_the_cc_header_names_a_queue_the_user_may_not_access(
+    api: Api, client: Client
+) -> None:
     await call(client, "", "PutRole", name="shop", rights=[{"action": "CreateQueue", "allow": ["shop.*"]}])
     await api.add_user("ann", "shop")
     async with api.client("ann") as ann:

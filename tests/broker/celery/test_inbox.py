@@ -24,7 +24,7 @@ def test_buffered_message_is_not_dispatched_if_its_consumer_was_cancelled_or_its
     deliver.assert_not_called()
 
 
-def test_event_loop_runs_between_two_messages() -> None:
+def test_only_one_buffered_message_is_dispatched_per_event_loop_callback() -> None:
     """A solo worker sends its late acks in that turn."""
     inbox, loop, deliver = Inbox(), Mock(), Mock()
     inbox.watch(loop)

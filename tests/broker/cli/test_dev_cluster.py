@@ -113,7 +113,9 @@ def test_a_standard_management_port_in_use_is_replaced_with_a_warning(options: D
     ]
 
 
-def test_amqp_avoids_standard_ports_that_other_options_use(options: DevOptions, standard: int) -> None:
+def test_default_amqp_ports_are_replaced_if_they_collide_with_the_http_or_console_ports(
+    options: DevOptions, standard: int
+) -> None:
     ports, warnings = amqp_ports(replace(options, http_port=standard - 1, console_port=standard + 2))
     assert (len({*ports, *range(standard - 1, standard + 3)}), len(warnings)) == (7, 3)
 

@@ -65,7 +65,7 @@ async def test_saved_login_is_used_until_the_session_ends(api: Api, typed: Typed
 
 
 @pytest.mark.slow
-async def test_arguments_and_variables_override_named_logins(
+async def test_cli_flags_and_environment_variables_override_saved_login_profiles(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     where = f"login --server {api.address} --password-file {{here}}"

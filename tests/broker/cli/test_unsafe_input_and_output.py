@@ -55,7 +55,7 @@ def test_empty_arguments_from_unset_variables_are_rejected(
     assert ": error: argument " in reject(line, capsys)
 
 
-async def test_arguments_that_would_be_ignored_are_rejected(typed: Typed) -> None:
+async def test_conflicting_duplicate_or_incomplete_cli_arguments_are_rejected(typed: Typed) -> None:
     await typed("queues create orders --dead-letters")
     assert (await typed("queues redrive orders --id 5 --count 1"))[0] == 2
     assert await typed("settings set queues.lease_s=5 queues.lease_s=6") == (
@@ -108,7 +108,7 @@ async def test_control_characters_in_names_and_bodies_are_escaped_in_output(api:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_terminal", [True, False])
-async def test_consume_escapes_for_a_terminal_and_gives_other_readers_the_exact_bytes(
+async def test_consume_escapes_control_characters_on_a_terminal_but_not_in_a_pipe(
     api: Api, typed: Typed, tmp_path: Path, is_terminal: bool
 ) -> None:
     assert await asyncio.to_thread(main, ["publish", "--create", "q", BODY, "--server", api.address]) == 0

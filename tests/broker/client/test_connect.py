@@ -33,11 +33,13 @@ def addresses(monkeypatch: pytest.MonkeyPatch, *given: str) -> list[str]:
         ("ipv4:10.0.0.1:2221,10.0.0.2:2221", "ipv4:10.0.0.1:2221,10.0.0.2:2221"),
     ],
 )
-def test_address_defaults_to_the_client_port(given: str, called: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_address_without_a_port_gets_the_default_port_2221(
+    given: str, called: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert addresses(monkeypatch, given) == [called]
 
 
-def test_whitespace_around_the_environment_variable_is_stripped(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_whitespace_around_the_sybline_url_env_var_is_stripped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYBLINE_URL", " sybline://shop:password@a:99,b\r\n")
     assert addresses(monkeypatch) == ["a:99", "b:2221"]
 

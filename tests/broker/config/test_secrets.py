@@ -73,12 +73,12 @@ def test_a_bad_secret_file_is_reported_with_the_reason(tmp_path: Path, content: 
     assert said in problems(environment)[0]
 
 
-def test_a_secret_and_its_file_from_one_source_exclude_each_other() -> None:
+def test_setting_both_the_password_and_the_password_file_env_vars_is_an_error() -> None:
     said = problems({**ENOUGH, "SYBLINE_ADMIN_PASSWORD_FILE": "/nowhere"})
     assert "SYBLINE_ADMIN_PASSWORD, SYBLINE_ADMIN_PASSWORD_FILE: give only one of the two" in said
 
 
-def test_secret_of_higher_precedence_overrides_a_secret_file(tmp_path: Path) -> None:
+def test_password_env_var_overrides_the_password_file_named_in_the_config_file(tmp_path: Path) -> None:
     path = tmp_path / "member.yaml"
     path.write_text("admin: {password_file: /nowhere}")
     settings = load_settings(path, ENOUGH).settings

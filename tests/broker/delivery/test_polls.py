@@ -33,7 +33,7 @@ def test_repeated_polls_by_one_consumer_do_not_count_as_another_polling_consumer
     assert not polls.has_other_recent_poller("another", ONE)
 
 
-def test_each_of_two_consumers_polling_a_queue_counts_as_another_recent_poller_for_the_other(
+def test_two_consumers_polling_one_queue_are_both_recorded_as_competing_consumers(
     polls: RecentPolls,
 ) -> None:
     polls.record_poll("q", ONE)
@@ -75,7 +75,7 @@ def test_poll_records_are_bounded(polls: RecentPolls) -> None:
     assert polls.has_other_recent_poller("q5", TWO)
 
 
-def test_poller_is_reported_immediately_and_then_periodically(clock: ManualClock) -> None:
+def test_polling_consumer_is_reported_to_the_leader_at_once_and_then_once_per_interval(clock: ManualClock) -> None:
     reports = PollReportThrottle(clock)
     assert reports.is_due("q", ONE, 1)
     assert not reports.is_due("q", ONE, 1)

@@ -19,7 +19,9 @@ FIRST_SEED = int(os.environ.get("PERMISSIONS_SEED") or 0)
 SEEDS = range(FIRST_SEED, FIRST_SEED + max(1, int(os.environ.get("PERMISSIONS_N") or 500) // ATTEMPTS))
 
 
-async def test_check_access_rpc_matches_enforcement_and_a_restriction_never_widens_access(tmp_path: Path) -> None:
+async def test_check_access_rpc_matches_enforcement_and_reducing_permissions_never_grants_access(
+    tmp_path: Path,
+) -> None:
     faults, allowed, checked = [], 0, 0
     async with serving_trials(tmp_path, versions.KNOWN) as trials:
         for seed in SEEDS:
@@ -48,7 +50,7 @@ def is_corrected(identity: Identity, attempt: Attempt, *, is_allowed: bool) -> b
     return bool(identity.scopes) and attempt.method in ("Bind", "queue.bind")
 
 
-async def test_decisions_match_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
+async def test_authorization_decisions_match_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
     release, arguments = releases.installed(releases.FIFTH), map(str, (tmp_path, SEEDS.start, SEEDS.stop))
     source, timeout_s = Path(script.__file__).read_bytes(), 120 + 5 * len(SEEDS)
     subprocess.run([release.python, "-", *arguments], input=source, cwd=release.source, check=True, timeout=timeout_s)
@@ -90,7 +92,9 @@ CORRECTIONS = (
 
 
 @pytest.mark.parametrize("version", [5, 6])
-async def test_adding_a_restriction_no_longer_grants_access_from_state_version_6(tmp_path: Path, version: int) -> None:
+async def test_adding_a_deny_role_or_removing_a_role_scope_or_tag_grants_no_access_since_state_version_6(
+    tmp_path: Path, version: int
+) -> None:
     async with serving_trials(tmp_path, version) as trials:
         for identity, restriction, attempt, is_allowed in CORRECTIONS:
             await trials.begin(identity)

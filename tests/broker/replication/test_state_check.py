@@ -137,7 +137,7 @@ async def test_divergence_during_an_upgrade_only_raises_an_alert(
 
 
 @pytest.mark.parametrize("error", [DataDamaged(), OverflowError()])
-async def test_member_that_cannot_read_its_state_skips_the_comparison(
+async def test_error_while_computing_the_state_digest_causes_no_crash_or_divergence_report(
     group: Group, root: Root, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     def fail(_start: object) -> None:

@@ -63,7 +63,9 @@ async def test_each_message_of_a_batch_is_fetched_with_its_body_and_id(site: Sit
     assert await site.counts("orders") == (0, 0)
 
 
-async def test_rejected_publish_has_an_error_status_and_skipped_queues_are_listed(site: Site) -> None:
+async def test_rejected_publish_or_fetch_gets_an_http_error_and_publish_lists_the_full_queues_it_skipped(
+    site: Site,
+) -> None:
     declare(site, "orders", size=2)
     declare(site, "audit", size=1, overflow="skip", single_active_consumer=True)
     assert [(await publish(site)).data["skipped_queues"] for _ in range(2)] == [[], ["audit"]]

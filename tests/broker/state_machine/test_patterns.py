@@ -106,7 +106,7 @@ def test_legacy_regex_syntax_of_state_version_4_still_matches_the_same_names(
     assert list(filter(version4.compile_pattern(expression).matches, names)) == matching
 
 
-def test_policy_keeps_its_pattern_syntax_across_upgrades_until_changed() -> None:
+def test_policy_keeps_legacy_regex_semantics_after_an_upgrade_until_it_is_modified() -> None:
     replicas = Replicas(version=4)
 
     def put(priority: int) -> None:

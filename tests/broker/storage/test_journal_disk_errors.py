@@ -90,7 +90,7 @@ def test_a_disk_that_fills_up_at_any_write_loses_nothing(seed: int) -> None:
     model.restart(power=True)
 
 
-def test_full_disk_is_detected_early_and_voting_still_works() -> None:
+def test_raft_votes_are_still_persisted_when_the_disk_is_too_full_for_another_segment() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -314,7 +314,7 @@ def test_checkpoint_frees_log_space_on_a_full_disk() -> None:
     assert journal.retry_preallocation()
 
 
-def test_failed_checkpoint_fsync_stops_the_journal_and_keeps_the_previous_checkpoint() -> None:
+def test_failed_checkpoint_fsync_raises_an_error_and_keeps_the_previous_checkpoint() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     for _ in range(10):
@@ -331,7 +331,7 @@ def test_failed_checkpoint_fsync_stops_the_journal_and_keeps_the_previous_checkp
     assert (journal.checkpoint_index, read_state(journal.load_checkpoint())) == (4, b"four")
 
 
-def test_snapshot_on_a_full_disk_can_be_aborted() -> None:
+def test_snapshot_install_aborted_on_a_full_disk_frees_its_space_and_can_be_retried() -> None:
     source = opened(SimulatedDisk(random.Random(1)))
     for _ in range(40):
         add(source)

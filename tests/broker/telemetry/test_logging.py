@@ -45,7 +45,7 @@ def lines() -> Iterator[Lines]:
     structlog.reset_defaults()
 
 
-def test_event_is_one_line_with_name_fields_and_source(lines: Lines) -> None:
+def test_log_event_is_one_json_line_with_timestamp_level_logger_and_member(lines: Lines) -> None:
     structlog.get_logger("sybline.replication.engine").info("leader_changed", leader=3, term=7)
     line = lines.last()
     assert list(line)[:4] == ["timestamp", "level", "event", "member"], "a reader finds them"

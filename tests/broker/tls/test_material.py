@@ -143,7 +143,9 @@ def test_a_certificate_of_an_unknown_version_is_rejected(tmp_path: Path, ca: Aut
 
 
 @pytest.mark.parametrize("identity", ["", "sybline://other/peer", "sybline://sybline/client"])
-def test_member_certificate_needs_the_cluster_identity(tmp_path: Path, ca: Authority, identity: str) -> None:
+def test_peer_certificate_without_the_clusters_uri_in_its_subject_alt_names_is_rejected(
+    tmp_path: Path, ca: Authority, identity: str
+) -> None:
     files = write_material(tmp_path, ca.issue(identity=identity), ca)
     assert "needs the subject alternative name URI:sybline://sybline/peer" in reason(files)
     assert load(files, CLIENTS).material.certificate.uris == ((identity,) if identity else ())

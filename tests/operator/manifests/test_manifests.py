@@ -43,7 +43,7 @@ def test_members_have_default_resource_requests() -> None:
     assert resources(resources=own) == own
 
 
-def test_default_resources_cause_no_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_adding_default_resource_requests_does_not_trigger_a_pod_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     after = workload.pod_template(wanted())
     monkeypatch.setattr(workload, "DEFAULT_REQUESTS", {})  # as an earlier operator had it
     before = workload.pod_template(wanted())
@@ -97,7 +97,7 @@ def test_client_source_addresses_are_preserved_if_configured() -> None:
 
 
 @pytest.mark.parametrize(("chosen", "grace_s"), [({}, 40), ({"drain_s": 120}, 157), ({"drain_s": "0.5"}, 38)])
-def test_grace_period_exceeds_drain_time(chosen: dict[str, Any], grace_s: int) -> None:
+def test_termination_grace_period_exceeds_the_grpc_drain_time(chosen: dict[str, Any], grace_s: int) -> None:
     pod = workload.pod_template(wanted(config={"grpc": chosen}))["spec"]
     assert pod["terminationGracePeriodSeconds"] == grace_s
 
@@ -147,13 +147,15 @@ def test_pods_mark_their_local_volumes_as_safe_to_evict_for_the_cluster_autoscal
         {"podTemplate": {"labels": {"team": "shop"}}},
     ],
 )
-def test_pod_settings_change_the_template(change: dict[str, Any]) -> None:
+def test_changing_image_resources_config_scheduling_or_labels_changes_the_pod_template_hash(
+    change: dict[str, Any],
+) -> None:
     before = workload.template_hash(workload.pod_template(wanted()))
     assert workload.template_hash(workload.pod_template(wanted(**change))) != before
 
 
 @pytest.mark.parametrize("change", [{"replicas": 5}, {"service": {"type": "NodePort"}}, {"storage": {"size": "20Gi"}}])
-def test_non_pod_settings_cause_no_restart(change: dict[str, Any]) -> None:
+def test_changing_replicas_service_type_or_storage_size_keeps_the_pod_template_hash(change: dict[str, Any]) -> None:
     before = workload.template_hash(workload.pod_template(wanted()))
     assert workload.template_hash(workload.pod_template(wanted(**change))) == before
 

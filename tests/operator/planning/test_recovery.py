@@ -296,7 +296,7 @@ def test_survivor_is_restarted_again_if_it_started_before_the_recovery_instructi
     silent=st.booleans(),
     rounds=st.lists(st.sampled_from(["", "", "skip", "half", "stale", "twice", "kill"]), max_size=40),
 )
-def test_recovery_ends_with_one_cluster_under_random_faults(
+def test_quorum_recovery_restores_three_voters_without_a_second_bootstrap_under_random_faults(
     gone: tuple[int, int], silent: bool, rounds: list[str]
 ) -> None:
     world = LostWorld.of(3)

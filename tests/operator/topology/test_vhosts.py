@@ -41,7 +41,7 @@ async def roles(world: World, vhost: str = "", name: str = USER) -> list[str]:
     return list(user.roles)
 
 
-async def test_a_vhost_gets_its_settings_and_manual_changes_are_undone(world: World) -> None:
+async def test_vhost_spec_is_applied_to_the_broker_and_drift_is_reverted(world: World) -> None:
     path = world.vhost("shop", tags=["eu"], defaultQueueType="quorum", limits={"maxQueues": 0, "maxBytes": "1Ki"})
     await world.settle()
     await world.assert_at_rest()
@@ -144,7 +144,7 @@ async def test_renaming_the_default_vhost_deletes_no_queue(world: World) -> None
     assert (world.reason(path), await queues(world)) == ("VhostNotFound", ["orders"])
 
 
-async def test_queues_of_the_same_name_in_two_vhosts_have_their_own_owners(tenant: World) -> None:
+async def test_deleting_a_queue_resource_keeps_the_queue_of_the_same_name_in_another_vhost(tenant: World) -> None:
     tenant.set_cluster(tenants=[*WHOLE, {"namespace": "shop", "prefix": "shop."}])
     here, there = (
         tenant.queue("orders", onDelete="Delete"),

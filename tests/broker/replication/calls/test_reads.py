@@ -73,7 +73,7 @@ def test_read_barrier_waits_until_the_index_is_applied_locally(bench: Bench) -> 
     assert answer.outcome == b""
 
 
-def test_leader_queries_are_sent_separately_and_get_their_replies(bench: Bench) -> None:
+def test_read_index_requests_with_payloads_are_not_batched_and_each_gets_its_own_reply(bench: Bench) -> None:
     plain, first, second = bench.add(), bench.add(b"a"), bench.add(b"b")
     bench.reads.flush()
     assert [note for _, note in bench.asked] == [b"", b"a", b"b"]
@@ -82,7 +82,7 @@ def test_leader_queries_are_sent_separately_and_get_their_replies(bench: Bench) 
     assert (plain.outcome, first.outcome, second.outcome) == (b"", b"A", b"B")
 
 
-def test_rejected_request_is_retried_for_five_seconds(bench: Bench) -> None:
+def test_rejected_read_index_request_is_retried_and_fails_with_no_leader_after_five_seconds(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
     bench.reads.on_response(bench.asked[-1][0], None, b"")
@@ -95,7 +95,9 @@ def test_rejected_request_is_retried_for_five_seconds(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("leader_confirms", [False, True])
-def test_read_fails_before_the_callers_deadline(bench: Bench, leader_confirms: bool) -> None:
+def test_stalled_read_barrier_times_out_shortly_before_the_callers_deadline(
+    bench: Bench, leader_confirms: bool
+) -> None:
     answer = bench.add(deadline_s=2)
     bench.reads.flush()
     if leader_confirms:
@@ -130,7 +132,7 @@ def test_read_is_resent_after_a_leader_change(bench: Bench) -> None:
     assert (answer.outcome, late.outcome) == (b"", b"")
 
 
-def test_cancelled_caller_leaks_no_state(bench: Bench) -> None:
+def test_cancelled_read_barrier_is_removed_and_sends_no_read_index_request(bench: Bench) -> None:
     answer = Recorder()
     number = bench.reads.add(note=b"", deadline_s=9, future=answer)
     bench.reads.drop(number, answer)
@@ -150,7 +152,7 @@ def test_too_many_waiting_reads_are_rejected_at_once(bench: Bench) -> None:
         bench.add()
 
 
-def test_stop_completes_all_pending_reads(bench: Bench) -> None:
+def test_shutdown_fails_pending_reads_with_a_no_leader_error(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.stop()
     assert isinstance(answer.outcome, NoLeader)

@@ -57,7 +57,7 @@ def test_producer_can_declare_only_reply_queues(replicas, fields):
     assert reason_of(replicas.apply(declaration(asker, **fields))) is Reason.FORBIDDEN
 
 
-def test_implicit_reply_permission_does_not_cover_a_key_that_also_routes_to_another_queue(replicas):
+def test_consumer_may_not_publish_to_a_reply_routing_key_that_is_bound_to_an_ordinary_queue(replicas):
     server = replicas.user("server", "CONSUMER")
     replicas.declare("orders")
     replicas.apply(Bind(replicas.root, "orders", NAME))

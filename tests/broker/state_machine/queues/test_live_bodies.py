@@ -55,7 +55,7 @@ def scan_in_slices(machine: StateMachine, first: int, end: int, runs_max: int) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
-def test_incremental_scan_finds_exactly_the_live_bodies(seed: int) -> None:
+def test_incremental_scan_finds_exactly_the_message_bodies_that_queues_still_reference(seed: int) -> None:
     rng = random.Random(seed)
     machine = StateMachine()
     for number, (meta, command) in enumerate(build_log(seed, 400)):
@@ -82,7 +82,7 @@ def test_body_shared_by_several_queues_counts_once_toward_live_bytes() -> None:
     assert (told, total) == (positions, 35)
 
 
-def test_dead_lettered_messages_keep_their_original_bodies_live() -> None:
+def test_bodies_of_dead_lettered_messages_stay_referenced_at_their_original_log_positions() -> None:
     replicas = Replicas()
     replicas.declare("a", dead_letter=True)
     positions = replicas.publish("a", 6, body=b"12345")

@@ -39,7 +39,7 @@ def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
 
 
 @pytest.mark.parametrize("is_own_key", [False, True])
-def test_tick_handles_fewer_dead_letters_if_their_routing_is_expensive(
+def test_expired_messages_are_dead_lettered_in_smaller_batches_if_topic_matching_is_expensive(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch, is_own_key: bool
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 4)
