@@ -40,7 +40,7 @@ async def test_supervised_task_that_returns_exits_the_process() -> None:
     assert await until_first(deaths) == "timer ended"
 
 
-async def test_fail_stop_exits_with_its_own_message() -> None:
+async def test_fail_stop_error_in_a_supervised_task_exits_the_process_with_the_error_text() -> None:
     async def fail() -> None:
         raise FailStop("fsync failed")
 

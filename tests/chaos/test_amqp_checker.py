@@ -89,7 +89,7 @@ def clean_outcome() -> AmqpOutcome:
         (Leftovers(20.0, {1: 0.0}, [*QUEUES, "amq.gen-1"]), "the exclusive queue amq.gen-1 exists"),
     ],
 )
-def test_leaked_client_resources_fail_the_run(leftovers: Leftovers, text: str) -> None:
+def test_leaked_sessions_or_exclusive_queues_fail_the_chaos_run(leftovers: Leftovers, text: str) -> None:
     outcome = clean_outcome()
     outcome.leftovers = leftovers
     assert not outcome.is_clean

@@ -78,7 +78,7 @@ async def test_disabled_user_loses_all_permissions_and_tags(api):
                 await call(ann, "", method, **fields)
 
 
-async def test_role_extends_regex_permissions_and_its_deny_overrides_them(api):
+async def test_role_allow_rules_add_to_regex_permissions_and_role_deny_rules_override_them(api):
     permit(api, ".*", ".*", "^(events|new)$")
     rights = [{"action": each, "deny": ["events/pay.*"]} for each in ("SubmitBatchedMessages", "AddRoutingKey")]
     async with api.client() as admin, api.client("ann") as ann:
@@ -95,7 +95,7 @@ async def test_role_extends_regex_permissions_and_its_deny_overrides_them(api):
                 await call(ann, "", method, **fields)
 
 
-async def test_topic_permission_also_restricts_roles_and_cc_keys(amqp, api):
+async def test_topic_permission_restricts_routing_and_cc_keys_even_if_a_role_allows_publishing(amqp, api):
     api.log.apply(c.AssignRole(api.admin, "ann", "PRODUCER"))
     api.log.apply(c.SetTopicPermissions(api.admin, "ann", "events", c.TopicExpressions(r"^{username}\.", "", "/")))
     replies = [

@@ -54,7 +54,7 @@ async def list_connections(members: Cluster, member: int) -> list[str]:
     return [each.connection.address for each in listed.sessions if each.HasField("connection")]
 
 
-async def test_leader_crash_pauses_follower_clients_and_disconnects_leader_clients(
+async def test_leader_crash_deletes_its_clients_exclusive_queues_and_follower_clients_continue_without_loss(
     members: Cluster, leader: int
 ) -> None:
     follower = leader % 3 + 1

@@ -29,7 +29,7 @@ async def assert_same_applied(cluster: Cluster) -> None:
     await wait_until(agreed, what="members that agree", poll_s=0.2)
 
 
-async def test_acknowledged_messages_survive_killing_all_members(cluster: Cluster, client: Client) -> None:
+async def test_confirmed_publishes_survive_killing_all_members(cluster: Cluster, client: Client) -> None:
     await client.create_queue("r1")
     bodies = [f"r1-{number}".encode() for number in range(1_000)]
     for start in range(0, 900, 100):

@@ -54,7 +54,7 @@ async def test_largest_body_round_trips(client: Client) -> None:
     assert await client.drain("w6") == [body]
 
 
-async def test_login_response_has_exactly_two_metadata_keys(cluster: Cluster) -> None:
+async def test_login_response_metadata_contains_only_the_token_and_the_username(cluster: Cluster) -> None:
     for address in cluster.addresses:
         async with Client(address) as client:
             metadata = await client.login()

@@ -119,7 +119,7 @@ def test_definitions_file_change_restarts_members_but_a_password_change_does_not
     assert workload.template_hash(template(founded)) != workload.template_hash(before)
 
 
-def test_example_works_unmodified(kube: Kube, tmp_path: Path) -> None:
+def test_example_definitions_manifest_is_accepted_by_the_broker_and_the_operator(kube: Kube, tmp_path: Path) -> None:
     given, cluster = yaml.safe_load_all((EXAMPLES / "definitions.yaml").read_text())
     for name, text in {**given["data"], "shop": "secret"}.items():
         (tmp_path / name).write_text(text)

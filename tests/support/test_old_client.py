@@ -95,7 +95,7 @@ async def test_nack_retries_with_the_old_token_after_a_new_login(script: Script,
     assert {token for method, token in script.calls if method == "Nack"} == {"token-1"}
 
 
-async def test_login_is_skipped_within_the_minimum_interval(script: Script, client: OldClient) -> None:
+async def test_legacy_client_skips_a_login_within_30_s_of_the_previous_one(script: Script, client: OldClient) -> None:
     client.login_rule_s = 30.0
     await client.login()
     assert script.calls == []
@@ -109,7 +109,7 @@ async def test_not_leader_error_triggers_a_sleep_and_leader_discovery(script: Sc
     assert client.reconnects == 1
 
 
-async def test_other_errors_reach_the_application_immediately(script: Script, client: OldClient) -> None:
+async def test_legacy_client_raises_an_overload_error_without_retrying(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAVAILABLE, "overloaded, retry later")]
     with pytest.raises(OldClientError, match="overloaded"):
         await client.submit_message("k", b"a")
@@ -127,7 +127,9 @@ async def test_publish_is_retried_up_to_the_attempt_limit_while_the_response_has
         await client.submit_message("k", b"a")
 
 
-async def test_role_methods_are_not_retried(script: Script, client: OldClient) -> None:
+async def test_legacy_client_does_not_retry_create_role_after_a_not_leader_error(
+    script: Script, client: OldClient
+) -> None:
     script.failures = [(grpc.StatusCode.UNAVAILABLE, NON_LEADER)]
     with pytest.raises(OldClientError, match=NON_LEADER):
         await client.create_role("{}")

@@ -223,7 +223,7 @@ def test_a_missing_tool_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.parametrize("arguments", [["--seconds", "0"], ["--seconds", "-1"], ["--series", "0"]])
-def test_non_positive_seconds_or_series_is_a_usage_error(
+def test_non_positive_benchmark_duration_or_repeat_count_is_a_usage_error(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def measure(*_: object) -> None:

@@ -65,7 +65,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("data", "code", "text"), REFUSED.values(), ids=REFUSED)
-async def test_bad_handshake_closes_the_connection_without_a_leak(
+async def test_invalid_handshake_closes_the_connection_with_an_error_code_and_no_raft_proposal(
     amqp: Amqp, data: bytes, code: int, text: str
 ) -> None:
     client = await greeted(amqp)
@@ -85,7 +85,9 @@ async def test_field_table_at_the_nesting_limit_is_accepted(amqp: Amqp) -> None:
 
 
 @pytest.mark.parametrize("tuning", [{"frame_max": 4_095}, {"frame_max": 131_073}, {"channel_max": 2_048}])
-async def test_client_cannot_tune_limits_above_the_server_maximum(amqp: Amqp, tuning: dict[str, int]) -> None:
+async def test_tune_ok_with_frame_max_or_channel_max_out_of_range_closes_the_connection(
+    amqp: Amqp, tuning: dict[str, int]
+) -> None:
     close = await (await amqp.dial()).log_in(**tuning)
     assert close["reply_code"] == 530
     assert next(iter(tuning)) in close["reply_text"]

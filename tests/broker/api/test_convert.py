@@ -55,7 +55,9 @@ def test_message_id_is_formatted_as_a_uuid() -> None:
 
 
 @given(st.lists(entry_positions, max_size=30), st.lists(st.binary(min_size=16, max_size=16)))
-def test_requested_ids_round_trip_through_valid_position_ranges(known: Sequence[int], foreign: Sequence[bytes]) -> None:
+def test_message_ids_round_trip_through_sorted_non_overlapping_log_position_ranges(
+    known: Sequence[int], foreign: Sequence[bytes]
+) -> None:
     given_ids = [IDS.encode(position) for position in known] + list(foreign)
     named = RequestedIds(given_ids, IDS)
     assert named.count == len(set(given_ids))

@@ -22,7 +22,7 @@ from tests.support.waiting import wait_for
 pytestmark = pytest.mark.usefixtures("queue")
 
 
-async def test_confirm_carries_the_last_sequence_number_of_the_frame(client: Client) -> None:
+async def test_publisher_confirms_are_cumulative_and_messages_are_stored_in_order(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, b"one", b"two"))
         await publish.write(frame(3, b"three"))

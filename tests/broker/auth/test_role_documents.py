@@ -41,7 +41,7 @@ def test_plain_allow_or_deny_of_an_admin_action_applies_to_all_resources() -> No
     assert parsed.permissions == (Permission("CreateQueue", ("*",), ()), Permission("DeleteUser", (), ("*",)))
 
 
-def test_entries_are_trimmed_and_split_at_the_first_colon() -> None:
+def test_allow_and_deny_entries_are_trimmed_and_split_at_the_first_colon() -> None:
     parsed = parse_role_document(document({"SubmitMessage": " allow:a:b/c , deny: d ,allow:a:b/c"}))
     assert parsed.permissions == (Permission("SubmitMessage", ("a:b/c",), ("d",)),)
 
@@ -77,7 +77,7 @@ def test_trailing_asterisk_is_parsed_as_a_wildcard_pattern(entity: str) -> None:
 
 
 @pytest.mark.parametrize("entity", ["*", "c#", "a+b", "why?", "a.b>c", "price$", "a[1]", "(x)"])
-def test_names_may_have_unusual_characters(entity: str) -> None:
+def test_resource_names_with_special_characters_are_not_parsed_as_prefix_patterns(entity: str) -> None:
     parsed = parse_role_document(document({"SubmitMessage": f"deny:{entity}"}))
     assert parsed.permissions == (Permission("SubmitMessage", (), (entity,)),)
     assert not parsed.has_patterns

@@ -115,7 +115,7 @@ def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
     assert not lock.exists()
 
 
-def test_pruning_works_when_the_store_is_too_full_to_write_a_lock(
+def test_pruning_frees_space_when_the_backup_store_is_too_full_to_write_a_lock(
     repository: Repository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def put(key: str, data: bytes) -> None:

@@ -55,7 +55,7 @@ async def test_body_without_a_kombu_envelope_is_delivered_as_bytes(api: Api) -> 
     assert await use(api, program) == [*bodies, {"a": 1}]
 
 
-async def test_bindings_are_shared_between_processes(api: Api) -> None:
+async def test_bindings_declared_on_one_connection_route_messages_published_on_another(api: Api) -> None:
     events = Exchange("events", "topic", durable=False)
     orders = Exchange("orders", "direct")
 

@@ -148,7 +148,7 @@ async def test_timeout_with_a_slow_pipe_reader_is_reported_and_loses_nothing(
     assert await left(api) == MESSAGES
 
 
-async def test_peek_keeps_the_order_and_counts_no_attempt(
+async def test_peek_keeps_the_message_order_and_does_not_count_as_a_delivery_attempt(
     api: Api, monkeypatch: pytest.MonkeyPatch, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)

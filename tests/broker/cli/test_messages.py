@@ -359,7 +359,7 @@ async def test_without_a_leader_a_publish_waits_for_one(
     assert capfdbinary.readouterr().out == b"published: 1\npublished: 1\nbefore\namid\n"
 
 
-async def test_a_publish_waits_for_the_voters_of_a_new_cluster(api: Api, run: Run) -> None:
+async def test_publish_is_retried_until_a_new_cluster_has_all_its_expected_voters(api: Api, run: Run) -> None:
     await run("publish", "--create", "orders", "before")
     whole = api.log.configuration
     refused = api.metrics.started["/MQ.MQEndpoints/SubmitMessage"]

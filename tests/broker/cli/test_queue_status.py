@@ -26,7 +26,7 @@ async def test_queues_show_reports_full_queue_and_stuck_consumer(api: Api, typed
         assert (consumer["kind"], consumer["prefetch"], consumer["unacked"]) == ("polling", 20, 2)
 
 
-async def test_counts_of_one_use_the_singular(api: Api, typed: Typed) -> None:
+async def test_queues_show_uses_singular_nouns_for_one_message_and_one_consumer(api: Api, typed: Typed) -> None:
     async with api.client() as client:
         await client.create_queue("orders", size=1)
         await client.publish("orders", b"x")

@@ -101,7 +101,7 @@ async def test_messages_with_varying_keys_sizes_and_headers_arrive_intact_and_in
         (dict.fromkeys(map(str, range(101)), ""), sybline.NotStored),
     ],
 )
-async def test_unsendable_headers_fail_only_their_own_message(
+async def test_invalid_or_oversized_headers_fail_only_their_own_message(
     broker: sybline.Broker, headers: Any, error: type[Exception]
 ) -> None:
     outcomes = await asyncio.gather(
@@ -150,7 +150,9 @@ async def test_reordering_a_publishers_first_two_frames_stores_no_duplicate(
     assert total(api) == 5
 
 
-async def test_cancelled_caller_does_not_affect_other_confirms(api: Api, broker: sybline.Broker) -> None:
+async def test_cancelling_one_publish_does_not_affect_the_confirms_of_concurrent_publishes(
+    api: Api, broker: sybline.Broker
+) -> None:
     api.log.released.clear()
     tasks = [asyncio.create_task(broker.publish("q", b"x")) for _ in range(3)]
     await wait_for(lambda: api.metrics.started[PUBLISH], what="they are sent", deadline_s=WAIT_S)
@@ -161,7 +163,7 @@ async def test_cancelled_caller_does_not_affect_other_confirms(api: Api, broker:
     assert total(api) == 3
 
 
-async def test_closing_the_broker_raises_closed_error_in_publishing_tasks(api: Api, broker: sybline.Broker) -> None:
+async def test_closing_the_client_raises_closed_error_in_publishing_tasks(api: Api, broker: sybline.Broker) -> None:
     async def publish_forever() -> None:
         while True:
             await broker.publish("q", b"x")

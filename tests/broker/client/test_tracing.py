@@ -82,7 +82,9 @@ def test_the_blocking_api_keeps_the_context_across_its_threads(spans: Recorder, 
     spans.assert_chain("checkout", "publish orders", "process orders", "charge")
 
 
-async def test_reply_span_joins_the_trace_and_has_a_stable_name(spans: Recorder, broker: sybline.Broker) -> None:
+async def test_reply_span_joins_the_request_trace_and_its_name_omits_the_reply_queue(
+    spans: Recorder, broker: sybline.Broker
+) -> None:
     async def respond(message: sybline.Message) -> None:
         await message.reply(b"yes")
         orders.stop()
@@ -118,7 +120,9 @@ async def test_explicit_traceparent_header_becomes_the_parent_of_the_consumer_sp
 
 
 @pytest.mark.usefixtures("spans")
-async def test_tracing_works_with_idempotent_retries_and_headers_at_the_limit(broker: sybline.Broker) -> None:
+async def test_trace_headers_neither_break_deduplication_nor_exceed_the_header_count_limit(
+    broker: sybline.Broker,
+) -> None:
     for _ in range(2):
         await broker.publish("orders", b"1", {"type": "order"}, idempotency_key="7")
     await broker.publish("orders", b"2", {str(number): "" for number in range(limits.HEADERS_MAX)})

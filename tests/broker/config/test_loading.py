@@ -374,7 +374,7 @@ def test_large_body_limit_needs_a_long_election_timeout_or_a_single_member() -> 
     assert load(hasty).settings.limits.body_bytes_max == 4_193_280
 
 
-def test_peer_port_defaults_to_the_local_peer_port() -> None:
+def test_peer_address_without_a_port_defaults_to_the_local_raft_port() -> None:
     settings = load({**WITH_PEERS, "RAFT_PORT": "1500", "ADDRESSES": "[::1],two:7"}).settings
     assert settings.member.peers == {1: "[::1]:1500", 2: "two:7"}
 
@@ -493,7 +493,7 @@ def test_fuzzed_settings_files_either_load_or_produce_printable_errors(
     assert all(line.isprintable() for line in told(path, ENOUGH))
 
 
-def test_client_address_variable_is_not_a_member_setting() -> None:
+def test_client_url_environment_variable_changes_no_server_setting_and_adds_no_warning() -> None:
     loaded = load({**ENOUGH, URL_VARIABLE: "sybline://shop:password@a:2221,b:2221"})
     assert (loaded.settings, loaded.warnings) == (load(ENOUGH).settings, load(ENOUGH).warnings)
 

@@ -151,7 +151,7 @@ def test_message_acked_before_its_body_is_read_is_left_out() -> None:
     assert [body for _, body in got] == [b"a"]
 
 
-def test_wrong_entry_type_is_an_internal_error() -> None:
+def test_reading_a_body_from_a_log_entry_without_messages_raises_type_error() -> None:
     entries = Entries()
     entries.payloads[1] = encode_request(1, 1, 0, Tick())
     with pytest.raises(TypeError, match="entry 1 is a Tick, which holds no messages"):

@@ -133,7 +133,9 @@ async def test_startup_probe_succeeds_once_the_member_is_ready(site: Site, monke
     assert (await probe).status == 200
 
 
-async def test_member_waiting_for_peers_is_live(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_startup_probe_falls_back_to_liveness_when_waiting_for_readiness_times_out(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "HTTP_READY_S", 0.05)
     site.health.why_not_ready = "no leader is known"
     assert (await site.ask("/livez?wait=ready")).status == 200
@@ -332,7 +334,9 @@ async def test_non_http_input_is_rejected(site: Site) -> None:
         assert b" 400 " in await reader.readline()
 
 
-async def test_concurrent_scrapes_share_one_metrics_page(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_scrapes_share_one_cached_metrics_response(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """With a thousand queues a page takes 30 ms of the loop. A hundred pages would stop a leader for 3 s."""
     now_s = 0.0
 

@@ -47,7 +47,7 @@ async def test_wrong_passwords_are_throttled(site: Site) -> None:
     assert (responses[-1].status, "retry-after" in responses[-1].headers) == (429, True)
 
 
-async def test_basic_auth_from_a_web_page_is_rejected(site: Site) -> None:
+async def test_cross_origin_request_with_basic_auth_is_rejected(site: Site) -> None:
     assert (await site.ask("/overview", origin="https://elsewhere.test")).status == 401
 
 

@@ -33,7 +33,7 @@ def view(
     return AdmissionContext(own, configuration, stays.version, known, is_authenticated)
 
 
-def test_member_too_old_for_the_state_version_is_rejected() -> None:
+def test_peer_that_does_not_support_the_clusters_state_machine_version_is_rejected() -> None:
     seen = replace(view(), state_version=3)
     assert check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=3)) is None
     refusal = check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=2))

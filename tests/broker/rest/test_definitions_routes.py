@@ -15,7 +15,9 @@ from tests.broker.rest.rest_site import Site
         *((f"delete=1&{more}", b'{"queues": {}}') for more in ("dry-run=1", "dry_run", "dry_run=1&dry_run=0")),
     ],
 )
-async def test_ambiguous_request_deletes_nothing(site: Site, query: str, body: bytes | None) -> None:
+async def test_definitions_delete_with_an_empty_or_malformed_body_or_query_returns_400_and_deletes_nothing(
+    site: Site, query: str, body: bytes | None
+) -> None:
     await site.create_queue("orders")
     assert (await site.ask("POST", f"/definitions?{query}", body)).status == 400
     assert site.api.log.machine.vhost(0).queue_names() == ["orders"]

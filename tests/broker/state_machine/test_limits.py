@@ -43,7 +43,7 @@ def test_bindings_are_limited_in_total_and_per_key(replicas: Replicas, monkeypat
     assert replicas.apply(Bind(replicas.root, "c", "k2")) == Done(changed=False)
 
 
-def test_a_consumer_leases_no_more_than_its_limit_and_continues_after_an_ack(
+def test_consumer_at_its_unacked_message_limit_can_fetch_again_only_after_an_ack(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LEASED_PER_CONSUMER_MAX", 3)

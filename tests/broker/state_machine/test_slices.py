@@ -103,7 +103,7 @@ def test_corrupt_message_size_in_a_large_queue_is_detected_by_one_of_three_conse
     assert sum(read_passes(sound, first=turn) != read_passes(wrong, first=turn) for turn in (7, 8, 9)) == 1
 
 
-def test_explicit_default_option_does_not_change_the_digest() -> None:
+def test_setting_a_queue_option_to_its_default_value_does_not_change_the_state_digest() -> None:
     one, other = with_backlog(0), with_backlog(0)
     one._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1))
     other._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1, retry_delay_max_ms=int("3600000")))
@@ -128,7 +128,7 @@ def test_state_digest_has_the_same_parts_whether_computed_at_once_or_incremental
     assert read_passes(machine) == [[part] for part in whole]
 
 
-def test_each_pass_of_the_state_digest_reads_one_index_page_per_stream() -> None:
+def test_successive_state_digests_each_read_only_the_next_page_of_a_streams_index() -> None:
     machine, read = with_backlog(0), []
     history = machine._state.numbers[1].history = StreamHistory()
     for number in range(1, 101):

@@ -84,7 +84,9 @@ def test_fsync_io_error_propagates_from_the_snapshot_install_job(pair: JournalPa
         installation.next_sync_and_verify_job().run()
 
 
-def test_install_jobs_run_one_at_a_time_and_skip_an_abandoned_snapshot(pair: JournalPair) -> None:
+def test_snapshot_fsync_and_verify_jobs_run_one_at_a_time_and_do_no_io_after_the_transfer_is_aborted(
+    pair: JournalPair,
+) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     work = installation.next_sync_and_verify_job()
     assert installation.next_sync_and_verify_job() is None

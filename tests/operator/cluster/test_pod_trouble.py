@@ -31,12 +31,14 @@ def waiting(reason: str, message: str, **more: Any) -> Json:
         ),
     ],
 )
-def test_alternating_container_states_give_a_stable_message(one: Json, other: Json) -> None:
+def test_pod_failure_message_stays_the_same_across_image_pull_and_crash_loop_backoff_retries(
+    one: Json, other: Json
+) -> None:
     assert _trouble({}, one) == _trouble({}, other) != ""
 
 
 @pytest.mark.parametrize(("reason", "text"), [("Unschedulable", "0/3 nodes"), ("SchedulerError", "")])
-def test_only_an_unschedulable_pod_has_a_scheduling_problem(reason: str, text: str) -> None:
+def test_pod_failure_is_reported_for_reason_unschedulable_but_not_for_scheduler_error(reason: str, text: str) -> None:
     condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": "0/3 nodes"}
     assert _trouble({"conditions": [condition]}, {}) == text
 

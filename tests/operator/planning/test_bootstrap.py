@@ -29,7 +29,7 @@ def with_claims_deleted(seen: ObservedCluster) -> ObservedCluster:
     return replace(seen, claims=going)
 
 
-def test_bootstrapped_cluster_is_recorded_in_the_status(made_again: ObservedCluster) -> None:
+def test_uid_of_a_running_cluster_is_recorded_if_missing_from_the_resource_status(made_again: ObservedCluster) -> None:
     assert make_plan(GOAL, made_again).step == RecordFounding(77)
 
 

@@ -43,7 +43,7 @@ def test_unapproved_restart_does_not_touch_pods() -> None:
     assert plan.refusal is Refusal.RESTART_WAITS
 
 
-def test_rolling_restart_pauses_between_members_while_not_permitted() -> None:
+def test_rolling_restart_pauses_when_approval_is_withdrawn_and_resumes_when_it_is_granted() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.wanted_template = "b"
@@ -122,7 +122,7 @@ def test_template_fix_needs_no_approval_if_pod_creation_is_rejected(replicas: in
     settle(world, Goal(size, "c"))
 
 
-def test_rejected_new_pods_are_created_once_the_template_is_fixed() -> None:
+def test_scale_up_pods_rejected_at_admission_are_created_once_the_pod_template_is_fixed() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.refused = {"a"}

@@ -51,7 +51,7 @@ def test_exactly_one_of_two_operators_acquires_the_lease(stub: ApiStub, clock: C
         two.raise_unless_held()
 
 
-def test_renewed_lease_is_never_taken_regardless_of_its_timestamp(stub: ApiStub, clock: Clock) -> None:
+def test_regularly_renewed_lease_is_not_taken_over_despite_clock_skew(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     for _ in range(20):
         assert one.try_acquire()
@@ -61,7 +61,7 @@ def test_renewed_lease_is_never_taken_regardless_of_its_timestamp(stub: ApiStub,
         clock.now_s += limits.LEASE_S - 1
 
 
-def test_stale_lease_is_taken_only_after_its_holder_has_stopped(stub: ApiStub, clock: Clock) -> None:
+def test_unrenewed_lease_is_taken_over_only_after_its_holder_has_stepped_down(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     assert one.try_acquire()
     assert not two.try_acquire()

@@ -61,7 +61,9 @@ async def scaler() -> AsyncIterator[Scaler]:
         yield found
 
 
-async def test_scaler_reports_backlog_and_target(scaler: Scaler) -> None:
+async def test_keda_scaler_returns_the_queue_backlog_as_metric_and_the_target_value_in_the_metric_spec(
+    scaler: Scaler,
+) -> None:
     scaler.backlog = 42
     assert await scaler.call("GetMetrics", reference()) == metric(42)
     assert await scaler.call("GetMetricSpec", reference()) == metric(10)

@@ -108,7 +108,7 @@ def test_tick_command_is_not_proposed_before_the_earliest_timer_is_due() -> None
     assert ticker.proposed == 1
 
 
-def test_tick_is_proposed_within_a_second_of_the_due_time() -> None:
+def test_tick_command_is_proposed_within_half_a_second_of_a_timer_expiring() -> None:
     ticker = Ticker()
     now_s = 10.0
     wake_s = ticker.poll(now_s, 10_000)
@@ -145,7 +145,7 @@ def test_only_one_tick_is_in_flight_and_a_lost_one_is_retried() -> None:
     assert ticker.proposed == 3
 
 
-def test_new_leader_checks_for_due_work_immediately() -> None:
+def test_new_leader_checks_for_expired_timers_immediately() -> None:
     ticker = Ticker()
     ticker.due_ms = 1
     ticker.poll(1.0, 1_000)

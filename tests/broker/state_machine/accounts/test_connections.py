@@ -70,7 +70,9 @@ def queues(replicas: Replicas) -> list[str]:
 
 
 # --- connections ---
-def test_connection_expires_15_s_after_its_last_renewal(replicas: Replicas) -> None:
+def test_connection_session_and_its_exclusive_queues_expire_15_s_after_the_last_lease_renewal(
+    replicas: Replicas,
+) -> None:
     renewed, forgotten = connect(replicas, "a"), connect(replicas, "b", process=OTHER_PROCESS)
     declare(replicas, renewed, "kept")
     declare(replicas, forgotten, "lost")
@@ -86,7 +88,9 @@ def test_connection_expires_15_s_after_its_last_renewal(replicas: Replicas) -> N
     assert (replicas.machine.has_session(renewed), queues(replicas)) == (False, [])
 
 
-def test_consumers_of_an_expired_connection_end_and_count_a_failed_attempt(replicas: Replicas) -> None:
+def test_connection_expiry_removes_its_consumers_and_counts_unacked_messages_as_failed_deliveries(
+    replicas: Replicas,
+) -> None:
     login = connect(replicas, "a")
     replicas.declare("q")
     replicas.publish("q")
@@ -156,7 +160,7 @@ def test_a_consumer_is_listed_with_its_connection_while_that_is_open(replicas: R
     assert {each.consumer for each in replicas.machine.sessions()} == {replicas.root.consumer, id_of("stream")}
 
 
-def test_connection_fields_require_state_version_3(replicas: Replicas) -> None:
+def test_commands_with_amqp_specific_fields_require_state_machine_version_3(replicas: Replicas) -> None:
     root = replicas.root
     for before, now in (
         (OpenSession("root", 1, b"t", b"c", 1), OpenSession("root", 1, b"t", b"c", 1, connection=INFO)),

@@ -141,7 +141,7 @@ def test_lease_expiry_dead_letters_a_message_at_max_attempts_if_the_rest_of_its_
     assert replicas.fetch(replicas.root, "q-dlq") == [sent[1]]
 
 
-def test_expiry_of_a_multi_message_lease_over_several_ticks_dead_letters_none_of_the_messages(
+def test_lease_expiry_of_a_fetched_batch_dead_letters_nothing_even_if_processed_in_several_steps(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
@@ -211,7 +211,7 @@ def test_small_dead_letter_does_not_overtake_a_larger_one_that_waits_for_space(r
     assert replicas.fetch(replicas.root, "q-dlq") == large + small
 
 
-def test_dead_letter_stays_blocked_on_all_replicas_if_its_target_fills_up_again_before_the_deferred_move(
+def test_pending_dead_letter_stays_in_its_source_queue_if_the_dlq_fills_up_again_before_it_is_moved(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll_parked`."""
@@ -273,7 +273,7 @@ def test_metadata_of_removed_dead_letters_is_freed_while_an_older_dead_letter_re
     assert len(moves._chunks[0].dead_letter_info) < 100
 
 
-def test_purging_a_full_dead_letter_queue_lets_it_accept_blocked_dead_letters(replicas: Replicas) -> None:
+def test_purging_a_full_dead_letter_queue_admits_the_messages_that_waited_for_space(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     publish_dead_letters(replicas, count=2)
     parked = publish_dead_letters(replicas, count=2)
@@ -282,7 +282,9 @@ def test_purging_a_full_dead_letter_queue_lets_it_accept_blocked_dead_letters(re
     assert replicas.fetch(replicas.root, "q-dlq") == parked
 
 
-def test_purging_the_source_queue_removes_blocked_dead_letters_and_frees_capacity(replicas: Replicas) -> None:
+def test_purging_the_source_queue_removes_messages_waiting_for_space_in_the_dead_letter_queue(
+    replicas: Replicas,
+) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     dead = publish_dead_letters(replicas, count=2)
     publish_dead_letters(replicas, count=2)
@@ -294,7 +296,7 @@ def test_purging_the_source_queue_removes_blocked_dead_letters_and_frees_capacit
     assert replicas.publish("q", 2)
 
 
-def test_deleting_a_queue_drops_its_blocked_dead_letters_and_keeps_those_in_the_dead_letter_queue(
+def test_deleting_a_queue_drops_messages_waiting_for_dlq_space_and_keeps_those_already_in_the_dlq(
     replicas: Replicas,
 ) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
@@ -425,7 +427,7 @@ def test_redrive_from_an_ordinary_or_unknown_queue_is_rejected(replicas: Replica
 
 
 @pytest.mark.parametrize(("version", "reply"), [(3, Rejected(Reason.NOT_DEAD_LETTER, "failures")), (4, Moved(1))])
-def test_redrive_from_a_dead_letter_exchange_target_needs_version_4(version: int, reply: object) -> None:
+def test_redrive_from_a_dead_letter_exchange_target_needs_state_machine_version_4(version: int, reply: object) -> None:
     replicas = Replicas(version=version)
     replicas.declare("failures")
     features = QueueFeatures(dead_letter_routing_key="failures")
@@ -435,7 +437,7 @@ def test_redrive_from_a_dead_letter_exchange_target_needs_version_4(version: int
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
-def test_unblocked_dead_letter_evicts_only_one_message_from_a_full_drop_oldest_queue(replicas: Replicas) -> None:
+def test_retried_dead_lettering_into_a_full_drop_oldest_queue_evicts_only_one_message(replicas: Replicas) -> None:
     root = replicas.root
     features = QueueFeatures(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
     replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, features=features))
@@ -463,7 +465,7 @@ def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replica
     assert replicas.fetch(replicas.root, "other") == dead
 
 
-def test_unblocked_dead_letters_beyond_the_per_command_limit_are_moved_in_the_background(
+def test_messages_waiting_for_dlq_space_are_moved_in_bounded_batches_after_the_dlq_is_purged(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)

@@ -56,7 +56,7 @@ def test_a_batch_ack_with_unknown_and_expired_ids_acks_the_valid_ones(replicas: 
     assert replicas.counts("q") == (1, 1, 0)
 
 
-def test_a_batch_ack_with_an_unknown_id_keeps_the_order(replicas: Replicas) -> None:
+def test_batch_ack_with_an_unknown_id_keeps_the_order_of_the_remaining_unacked_messages(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 4)
     assert replicas.fetch(replicas.root, "q") == sent
@@ -294,7 +294,7 @@ def test_identical_queue_declaration_is_idempotent_and_a_different_one_is_reject
     assert replicas.machine.vhost(0).queues_of("k") is None
 
 
-def test_a_duplicate_ack_succeeds_in_the_retry_window(replicas: Replicas) -> None:
+def test_duplicate_ack_succeeds_only_within_the_idempotency_window_for_acks(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")

@@ -408,7 +408,7 @@ def test_compaction_on_a_full_disk_keeps_the_data_and_succeeds_later(seed: int) 
     assert broker.journal.cold.tier.total_bytes < 3 * len(stuck) * (BODY_BYTES + 150)
 
 
-def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None:
+def test_compaction_keeps_unacked_messages_with_empty_bodies_and_their_metadata() -> None:
     broker = broker_on()
     broker.apply(RaiseVersion(versions.KNOWN))
     runs = (EnqueueRun(0, 1, 0), EnqueueRun(0, 1, 3_000))
