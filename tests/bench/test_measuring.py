@@ -58,7 +58,7 @@ def test_insufficient_disk_space_error_suggests_a_smaller_scale(tmp_path: Path) 
         require_free(tmp_path, 1 << 60)
 
 
-def test_tables_are_markdown() -> None:
+def test_benchmark_report_renders_tables_as_markdown() -> None:
     lines: list[str] = []
     report = Report(lines.append)
     report.table("a", "b")

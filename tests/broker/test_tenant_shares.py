@@ -171,7 +171,7 @@ async def test_one_tenants_users_cannot_exhaust_the_role_limit(
     amqp.api.log.machine.check_invariants()
 
 
-async def test_tenants_can_exceed_the_cluster_exchange_limit_only_by_a_bounded_reserve(
+async def test_new_vhosts_can_declare_only_a_few_exchanges_in_total_once_the_cluster_limit_is_reached(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 8)

@@ -64,7 +64,9 @@ async def test_client_resends_create_no_duplicates() -> None:
     assert report.is_clean, str(report)
 
 
-async def test_checker_detects_resends_under_a_new_producer_id(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_history_checker_reports_duplicates_if_the_client_resends_under_a_new_producer_id(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     stream = Publisher._run_rpc
 
     async def stream_anew(self: Publisher, session: object) -> None:

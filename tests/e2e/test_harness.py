@@ -312,7 +312,7 @@ def test_forbidden_requests_in_a_terminating_namespace_are_ignored(tmp_path: Pat
     trail.close()
 
 
-def test_idle_write_check_uses_operator_metrics_without_an_audit_log() -> None:
+def test_api_writes_by_an_idle_operator_are_detected_from_its_metrics_without_an_audit_log() -> None:
     metrics = Metrics()
     metrics.count_request("list", 200)
     before = count_writes(metrics.render().decode())
@@ -326,7 +326,7 @@ def test_idle_write_check_uses_operator_metrics_without_an_audit_log() -> None:
         check_rest(None, before, count_writes(metrics.render().decode()))
 
 
-def test_permission_check_uses_operator_metrics_without_an_audit_log() -> None:
+def test_rbac_denials_are_detected_from_operator_metrics_without_an_audit_log() -> None:
     metrics = Metrics()
     metrics.count_request("get", 404)
     metrics.count_request("create", 409)
@@ -336,7 +336,7 @@ def test_permission_check_uses_operator_metrics_without_an_audit_log() -> None:
     assert 'verb="create"' in line
 
 
-def test_idle_write_check_fails_without_audit_log_and_metrics() -> None:
+def test_check_that_an_idle_operator_makes_no_api_writes_fails_without_audit_log_and_metrics() -> None:
     assert count_writes("") is None
     with pytest.raises(AssertionError, match="neither an audit log nor the operator"):
         check_rest(None, None, None)

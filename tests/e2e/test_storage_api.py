@@ -229,7 +229,7 @@ def test_non_expandable_storage_class_is_reported_once_and_changes_nothing() -> 
         site.settle("2Gi")
 
 
-def test_other_changes_proceed_while_expansion_is_blocked() -> None:
+def test_service_type_change_is_applied_while_volume_expansion_is_blocked() -> None:
     with a_site(may_grow=False) as site:
         site.apply("2Gi", service={"type": "NodePort"})
         site.reconcile_once()
@@ -312,7 +312,9 @@ def test_volume_expansion_succeeds_under_a_resource_quota_of_one_statefulset(sit
 
 
 @pytest.mark.parametrize("point", ["before-write", "after-write"])
-def test_expansion_resumes_after_a_crash_at_any_write(site: Site, monkeypatch: pytest.MonkeyPatch, point: str) -> None:
+def test_volume_expansion_resumes_after_an_operator_crash_at_any_api_write(
+    site: Site, monkeypatch: pytest.MonkeyPatch, point: str
+) -> None:
     pods = site.pod_uids()
     in_force = template_hash(site.workload())
     for gibibytes, at in enumerate(range(1, 9), start=2):
@@ -361,7 +363,7 @@ def owners(site: Site) -> set[str]:
     return {owner["uid"] for pod in found for owner in pod["metadata"].get("ownerReferences", [])}
 
 
-def test_expansion_causes_no_writes_in_steady_state(site: Site) -> None:
+def test_reconcile_makes_no_api_writes_after_volume_expansion_completes(site: Site) -> None:
     site.apply("2Gi")
     site.settle("2Gi")
 

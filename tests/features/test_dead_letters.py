@@ -27,7 +27,9 @@ async def test_a_rejected_message_is_deleted_without_a_dead_letter_target(broker
     assert await drain(broker, "q") == [b"2"]
 
 
-async def test_a_dead_letter_shows_its_original_key_and_its_history(broker: Broker) -> None:
+async def test_dead_letter_keeps_its_original_routing_key_and_records_source_queue_reason_and_count(
+    broker: Broker,
+) -> None:
     await broker.create_queue("failures")
     await broker.create_queue("q", dead_letter_routing_key="failures")
     await broker.publish("q", b"1")

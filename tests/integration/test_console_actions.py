@@ -166,7 +166,9 @@ async def test_dead_letters_are_redriven_by_reason(page: Page, api: Api, client:
     assert [body for _, body in await client.fetch("orders")] == [b"wrong"]
 
 
-async def test_a_hanging_consumer_is_distinguished_from_a_busy_one(page: Page, api: Api, client: Client) -> None:
+async def test_sessions_page_shows_the_unacked_message_age_only_for_a_stuck_consumer(
+    page: Page, api: Api, client: Client
+) -> None:
     await client.create_queue("orders")
     await client.publish_batch([("orders", b"x")] * 4)
     for user in ("busy", "hangs"):

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on
 SEED = 4
 
 
-async def test_short_run_with_power_losses_finds_no_violations(tmp_path: Path) -> None:
+async def test_power_losses_lose_no_confirmed_messages(tmp_path: Path) -> None:
     outcome = await run_chaos(tmp_path, POWER_QUICK, SEED, power=True)
     assert outcome.is_clean, outcome.summary()
 

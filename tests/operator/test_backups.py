@@ -131,7 +131,7 @@ def test_abandoned_restore_deletes_its_job_and_partly_restored_volume(kube: Kube
 
 
 @pytest.mark.slow
-def test_the_status_keeps_the_last_success_and_reports_failure_and_age(kube: Kube) -> None:
+def test_status_keeps_the_last_successful_backup_and_reports_failed_or_overdue_backups(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     assert reconcile_once(kube)["BackedUp"]["reason"] == "NoBackupYet"
     end_job(kube, f"{JOBS}/first", "backup", RESULT)
@@ -260,7 +260,7 @@ def test_restore_is_limited_to_the_clusters_own_backups_unless_a_source_is_speci
     assert list(filter(None, [arguments.source_cluster])) == expected
 
 
-def test_jobs_get_service_mesh_quota_and_proxy_settings() -> None:
+def test_backup_jobs_get_service_mesh_labels_resource_limits_and_proxy_variables_from_the_spec() -> None:
     s3 = {"url": "s3://backups", "serviceAccountName": "backups", "addressingStyle": "Virtual"}
     desired = wanted(
         backup={"s3": {**s3, "encryptionKeySecretRef": {"name": "key"}}, "keepFor": "30d"},

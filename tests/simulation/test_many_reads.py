@@ -38,7 +38,7 @@ def led_by_one() -> Stage:
     return stage
 
 
-def test_reads_do_not_resend_entries_to_a_slow_follower() -> None:
+def test_read_index_requests_do_not_each_resend_entries_to_a_slow_follower() -> None:
     stage = led_by_one()
     stage.nodes[3]._sync_thread = SimpleNamespace(start=lambda *_, is_awaited: None)  # its disk takes its time
     for _ in range(10):
@@ -49,7 +49,7 @@ def test_reads_do_not_resend_entries_to_a_slow_follower() -> None:
     assert sent_bytes < 15_000_000, "a megabyte a few times, not with each of a thousand reads"
 
 
-def test_reads_do_not_load_log_entries_for_unresponsive_members() -> None:
+def test_read_index_requests_do_not_each_load_log_entries_for_unresponsive_members() -> None:
     stage = led_by_one()
     stage.nodes[1].peer_disconnected(3)
     stage.propose(1, 50)

@@ -156,7 +156,7 @@ def test_injected_io_errors_affect_only_the_selected_files(shim: DiskShim) -> No
     assert outcomes(shim, DURABLE, times=1) == {b"old" * 2000}
 
 
-def test_fsyncs_can_be_dropped_silently(shim: DiskShim) -> None:
+def test_power_loss_discards_fsynced_data_if_the_disk_is_set_to_ignore_fsync(shim: DiskShim) -> None:
     shim.fail(only="file", lose_syncs=1)
     assert outcomes(shim, DURABLE, kept=(NOTHING,), times=1) == {b""}
 

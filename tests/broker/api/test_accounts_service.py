@@ -82,7 +82,9 @@ async def test_user_is_created_with_roles_and_a_retry_adds_missing_ones(call: Ca
     assert "ann" not in [user.name for user in (await call("ListUsers")).users]
 
 
-async def test_password_hashes_are_portable_and_readable_only_by_root(api: Api, call: Call) -> None:
+async def test_only_root_can_export_password_hashes_and_importing_one_requires_the_same_pepper(
+    api: Api, call: Call
+) -> None:
     await api.add_user("ann", "ADMIN")
     with capture_logs() as lines:
         [ann] = (await call("ListUsers", prefix="ann", password_hashes=True)).users
@@ -134,7 +136,9 @@ async def test_put_role_rejects_unknown_actions_and_invalid_resource_patterns(
         await call("PutRole", name="clerk", rights=[right])
 
 
-async def test_access_check_returns_its_reason(api: Api, client: Client, call: Call) -> None:
+async def test_check_access_explains_a_denial_and_needs_list_accounts_to_check_another_user(
+    api: Api, client: Client, call: Call
+) -> None:
     await api.add_user("ann")
     await client.create_queue("orders")
 

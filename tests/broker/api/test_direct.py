@@ -130,7 +130,7 @@ async def test_exception_in_a_delivery_fails_only_its_consume_rpc(
     assert [body for _, body in await client.fetch("q")] == [b"one"]
 
 
-async def test_busy_member_confirms_the_last_ack_after_piggybacking_earlier_confirmations_on_deliveries(
+async def test_busy_member_confirms_the_last_consumer_ack_even_if_no_delivery_follows(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Multiplexer, "is_busy", True)

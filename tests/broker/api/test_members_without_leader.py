@@ -59,7 +59,7 @@ async def test_basic_auth_guesses_are_throttled_like_logins(api: Api) -> None:
         await status_as(api, basic(ADMIN, ADMIN_PASSWORD))
 
 
-async def test_concurrent_guesses_are_throttled_like_sequential_ones(api: Api) -> None:
+async def test_concurrent_wrong_passwords_cannot_exceed_the_failed_login_limit(api: Api) -> None:
     api.may_read.clear()
     async with Client(api.address) as nobody:
         stub = admin_pb2_grpc.AdminStub(nobody.channel)

@@ -22,7 +22,7 @@ from tests.support.waiting import HANG_S
 pytestmark = pytest.mark.slow
 
 
-async def test_commands_cover_the_queue_lifecycle(api: Api, typed: Typed) -> None:
+async def test_cli_creates_lists_peeks_updates_purges_and_deletes_a_queue(api: Api, typed: Typed) -> None:
     assert (await typed("queues create orders --deliveries 1 --dead-letters"))[0] == 0
     async with api.client() as client:
         await client.publish("orders", b"one")
@@ -46,7 +46,7 @@ async def test_commands_cover_the_queue_lifecycle(api: Api, typed: Typed) -> Non
     assert (await typed("queues show orders"))[0] == 1
 
 
-async def test_ctrl_c_ends_a_watched_list(api: Api) -> None:
+async def test_sigint_stops_queues_list_in_watch_mode(api: Api) -> None:
     watching = await asyncio.create_subprocess_exec(
         *(SYBLINE, "queues", "list", "--watch", "--server", api.address, "--user", ADMIN),
         env={"SYB_PASSWORD": ADMIN_PASSWORD},
@@ -121,7 +121,7 @@ async def test_redrive_takes_the_source_queue_name_and_honours_the_count(
     assert await typed("queues redrive orders --count 9") == (0, "2 messages moved out of orders-dlq")
 
 
-async def test_users_add_allow_disable_and_enable_grant_only_the_requested_permissions(
+async def test_user_added_by_the_cli_has_only_the_granted_permissions_and_loses_access_while_disabled(
     api: Api, typed: Typed, tmp_path: Path
 ) -> None:
     (tmp_path / "new").write_text("secret")

@@ -89,7 +89,9 @@ def test_verify_names_each_damaged_file_with_offset_and_advice(
     assert len(json.loads(capsys.readouterr().out)) == len(lines)
 
 
-def test_verify_reports_a_damaged_current_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_reports_a_corrupt_log_directory_pointer_file(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     directory = store(tmp_path / "data")
     [current] = directory.rglob("CURRENT")
     current.write_text("x")
@@ -120,7 +122,7 @@ def test_missing_directory_is_an_error_and_is_not_created(
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
 @pytest.mark.parametrize(("name", "words"), [("data", "not the data directory of a member"), ("no", "No such file")])
-def test_non_member_directory_is_not_reported_as_damaged(
+def test_path_that_is_not_a_data_directory_gives_a_one_line_error_instead_of_a_corruption_report(
     command: str, name: str, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "data" / "member-1").mkdir(parents=True)

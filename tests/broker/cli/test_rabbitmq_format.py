@@ -66,7 +66,9 @@ async def test_an_export_restores_every_queue_exchange_and_binding(
         assert (await typed("definitions export"))[1] == before
 
 
-async def test_export_and_report_list_what_was_omitted(site: Site, typed: Typed, tmp_path: Path) -> None:
+async def test_import_report_lists_the_settings_that_a_rabbitmq_format_export_omitted(
+    site: Site, typed: Typed, tmp_path: Path
+) -> None:
     assert (await site.get("/definitions/%2F"))["sybline_omissions"] == []
     for line in ("queues create q", "queues allow q --consume sybline", "vhosts update / --max-bytes 100000"):
         assert (await typed(line))[0] == 0, line
@@ -82,7 +84,9 @@ async def test_export_converts_stream_retention_to_rabbitmq_arguments(site: Site
     assert queue["arguments"] == {"x-queue-type": "stream", "x-max-age": "2s", "x-max-length-bytes": 5000}
 
 
-async def test_edited_arguments_override_the_options_in_an_export(site: Site, typed: Typed) -> None:
+async def test_import_prefers_hand_edited_x_arguments_over_the_exported_native_queue_options(
+    site: Site, typed: Typed
+) -> None:
     await typed("queues create q --max-messages 5")
     [queue] = (await site.get("/definitions"))["queues"]
     queue["arguments"]["x-max-length"] = 9
@@ -90,7 +94,7 @@ async def test_edited_arguments_override_the_options_in_an_export(site: Site, ty
     assert (await site.get("/queues/%2F/copy"))["arguments"]["x-max-length"] == 9
 
 
-async def test_import_route_replaces_policies_and_users_and_keeps_queues_and_exchanges(
+async def test_http_import_overwrites_existing_policies_and_users_but_not_queues_and_exchanges(
     site: Site, typed: Typed
 ) -> None:
     def build(number: int) -> dict[str, Any]:
@@ -145,7 +149,7 @@ async def test_http_import_rejects_unsupported_or_invalid_entries(site: Site) ->
     assert await site.get("/policies") == await site.get("/queues") == []
 
 
-async def test_import_route_yields_to_the_event_loop(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_http_import_of_many_queues_yields_to_the_event_loop(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     turns = [0]
 
     def count(owner: type, name: str) -> None:

@@ -93,7 +93,9 @@ async def test_resumed_consumer_keeps_its_prefetch_and_can_ack_nack_and_reject(
         assert (stats.ready, stats.leased, stats.delayed) == (3, 3, 1)
 
 
-async def test_a_resume_whose_outcome_is_unknown_is_retried(api: Api, broker: sybline.Broker) -> None:
+async def test_consumer_reconnect_is_retried_after_a_lost_reply_and_keeps_its_unacked_message(
+    api: Api, broker: sybline.Broker
+) -> None:
     await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
         job = await anext(consumer)

@@ -25,7 +25,7 @@ SESSION = StoredSession(b"#" * 32, "ann", b"random", 1, "cluster", 2)
 FOLLOWS_S = 60.0
 
 
-def test_unusable_files_are_reported_with_key_and_reason(tmp_path: Path) -> None:
+def test_invalid_redis_tls_files_are_reported_with_the_setting_name_and_reason(tmp_path: Path) -> None:
     one, other = Authority(), Authority()
     (tmp_path / "ca.pem").write_bytes(one.pem)
     (tmp_path / "cert.pem").write_bytes(one.issue().certificate)

@@ -156,14 +156,16 @@ async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_mem
     assert (await outcome).reason is Reason.INTERNAL
 
 
-async def test_publish_batch_is_split_at_the_work_limit_per_log_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_publishes_are_split_across_log_entries_when_the_batch_limit_is_reached(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 3)
     scene = Scene()
     await asyncio.gather(*(scene.publish() for _ in range(7)))
     assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
 
 
-async def test_expensive_topic_routing_splits_a_publish_batch_and_stops_at_the_routing_work_limit(
+async def test_long_topic_keys_split_a_publish_batch_and_matching_stops_at_the_routing_step_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 6)
@@ -184,7 +186,7 @@ async def test_expensive_topic_routing_splits_a_publish_batch_and_stops_at_the_r
 
 
 @pytest.mark.parametrize(("exchange", "headers"), [("amq.headers", {"to": "all"}), ("amq.direct", {"CC": ["all"]})])
-async def test_fanout_by_headers_or_cc_counts_toward_the_work_limit_of_a_publish_batch(
+async def test_publishes_routed_to_many_queues_by_headers_or_cc_get_separate_log_entries(
     monkeypatch: pytest.MonkeyPatch, exchange: str, headers: dict[str, object]
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 10)
@@ -202,7 +204,7 @@ async def test_fanout_by_headers_or_cc_counts_toward_the_work_limit_of_a_publish
     assert (scene.kinds(), scene.log.machine.queue("19").ready) == (["EnqueueFrame"] * 2, 2)
 
 
-async def test_routing_a_publish_forwarded_by_a_follower_stops_at_the_routing_work_limit(
+async def test_topic_matching_for_a_publish_forwarded_by_a_follower_stops_at_the_routing_step_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
@@ -244,7 +246,7 @@ async def test_command_batching_starts_at_state_version_3_and_consumers_survive_
 
 
 # --- leases ---
-async def test_lease_command_that_returns_no_messages_is_not_retried() -> None:
+async def test_lease_proposed_for_a_rejected_publish_is_not_repeated_while_the_queue_is_empty() -> None:
     scene = Scene()
     worker = await scene.consume(1)
     logged_out = Caller("root", b"no session")

@@ -57,7 +57,9 @@ def query_of(url: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", PROVIDERS)
-async def test_documented_settings_work_for_applications_and_the_console(tmp_path: Path, name: str) -> None:
+async def test_documented_oidc_settings_of_each_provider_accept_its_application_and_console_tokens(
+    tmp_path: Path, name: str
+) -> None:
     (application, person, needed), clock = PROVIDERS[name], SystemClock()
     page = (ROOT / "docs/identity-providers.md").read_text(encoding="utf-8")
     with Issuer(tmp_path) as provider:
@@ -143,7 +145,7 @@ async def test_the_console_logs_the_providers_error_without_secrets(site: Site) 
     assert reason.endswith("'invalid_request': 'AADSTS9 [hidden] [hidden]'")
 
 
-async def test_member_logs_the_received_and_the_expected_claims(site: Site) -> None:
+async def test_rejected_oidc_login_logs_its_cause_without_the_token(site: Site) -> None:
     token = site.provider.token
     for secret, cause in (
         (token(scope="openid", groups=["/ops"]), "has ['/ops'], and oidc.roles maps ['senders', 'ops', 'eu', 'own']"),

@@ -228,7 +228,7 @@ def test_queue_limit_conflict_error_has_the_current_option_name_in_text_and_the_
     assert (error.text, error.metadata) == (f"failed to create new queue: {text}", {"field": difference[0]})
 
 
-def test_conflict_error_quotes_names_but_not_values() -> None:
+def test_queue_conflict_error_states_the_existing_and_requested_routing_key_or_dead_letter_setting() -> None:
     by_key = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("routingKey", "k", "l")))
     by_flag = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("hasDLQueue", "true", "false")))
     assert by_key.text.endswith("has the routing key 'k'; you asked for 'l'")

@@ -192,7 +192,7 @@ def test_a_rotation_keeps_sessions_and_the_previous_password_for_the_grace_perio
     assert passwords(replicas) == (THIRD, None), "a shorter grace period applies at once"
 
 
-def test_two_unversioned_password_rotations_keep_the_original_password_for_the_grace_period(
+def test_original_password_stays_valid_after_two_rotations_with_an_empty_password_version(
     replicas: Replicas,
 ) -> None:
     apply_user(replicas)

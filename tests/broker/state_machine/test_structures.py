@@ -106,7 +106,7 @@ def test_range_set_frees_delivery_metadata_of_removed_ranges() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_ranges_behave_like_a_sorted_list_across_checkpoints(seed: int) -> None:
+def test_message_range_set_matches_a_reference_model_after_random_changes_and_checkpoint_round_trips(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     held, model = RangeSet(Paged()), dict[int, MessageRange]()
 
@@ -207,7 +207,7 @@ def test_recent_ack_cache_keeps_the_newest_ids_without_false_positives(
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_moved_message_index_maps_keys_to_log_positions_and_back_across_checkpoints(seed: int) -> None:
+def test_index_of_messages_moved_between_queues_matches_a_dict_model_across_checkpoint_round_trips(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     records, model = MoveRecords(Paged()), dict[int, tuple[int, DeadLetterInfo | None]]()
     free = rng.sample(range(10_000), 500)

@@ -331,7 +331,9 @@ async def test_a_rotated_certificate_is_served_and_shown_in_metrics(tmp_path: Pa
             assert f'{name}{{{labels},serial="{ca}"}}' in shown
 
 
-async def test_invalid_key_pair_is_ignored_and_counted(tmp_path: Path) -> None:
+async def test_reload_with_an_untrusted_certificate_keeps_the_old_one_and_increments_the_failure_metric(
+    tmp_path: Path,
+) -> None:
     async with serving(tmp_path) as site:
         first = site.tls.stores[0].material.certificate.serial
         site.volume.update(Authority().issue(), site.ca)

@@ -54,7 +54,7 @@ def test_dotted_keys_do_not_bypass_validation(key: str, value: Any) -> None:
         parse_spec({"config": {key: value}})
 
 
-def test_dotted_keys_equal_nested_keys() -> None:
+def test_dotted_config_keys_are_equivalent_to_nested_keys_and_duplicates_are_rejected() -> None:
     config = {"log.level": "debug", "raft": {"heartbeat_s": 0.2}, "raft.election_timeout_s": 2}
     spelled = {"log": {"level": "debug"}, "raft": {"heartbeat_s": 0.2, "election_timeout_s": 2}}
     assert wanted(**config) == wanted(**spelled)

@@ -30,7 +30,7 @@ def seen(*claims: ObservedClaim, template: str = "1Gi", replicas: int = 3) -> Ob
     )
 
 
-def test_claims_are_expanded_before_the_statefulset_is_recreated() -> None:
+def test_pvcs_are_expanded_before_the_statefulset_is_recreated() -> None:
     found = seen(claim(0, 2), claim(1, 1), claim(2, 1))
     assert disks.next_step("2Gi", found) == ExpandClaim(NAMES.claim(1), "uid-1", "2Gi")
     found = seen(claim(0, 2), claim(1, 2), claim(2, 2))
@@ -60,7 +60,7 @@ def test_statefulset_recreation_waits_for_the_resize_and_reports_the_provisioner
     )
 
 
-def test_pending_or_terminating_claim_does_not_block_expansion() -> None:
+def test_pending_or_terminating_pvc_does_not_block_volume_expansion() -> None:
     pending = replace(claim(1, 1), bound=False)
     going = replace(claim(2, 1), deleting=True)
     found = seen(claim(0, 2), pending, going)
@@ -125,7 +125,7 @@ def test_volumes_are_expanded_without_a_quorum() -> None:
     assert isinstance(plan.step, ExpandClaim)
 
 
-def test_blocked_expansion_is_reported_without_a_quorum() -> None:
+def test_blocked_volume_expansion_is_reported_even_without_a_quorum() -> None:
     world = World("a", may_grow=False)
     settle(world, Goal(3, "a"))
     world.kill(0)

@@ -21,7 +21,9 @@ async def fetch(port: int, path: str, *, host: str = "127.0.0.1") -> tuple[int, 
 
 
 @pytest.mark.parametrize(("ready", "status"), [(True, 200), (False, 503)])
-async def test_probes_reflect_the_operator_state(ready: bool, status: int) -> None:
+async def test_readyz_follows_operator_readiness_while_livez_and_metrics_always_return_200(
+    ready: bool, status: int
+) -> None:
     async with serve("127.0.0.1:0", Metrics(), lambda: {"ready": ready, "acts": True}) as port:
         assert await fetch(port, "/livez") == (200, "ok\n")
         code, text = await fetch(port, "/readyz")

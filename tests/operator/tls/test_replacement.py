@@ -59,7 +59,7 @@ def test_renewal_with_the_same_ca_does_not_wait_for_an_unresponsive_member() -> 
     assert world.decide(world.look()).act == CertificateStep.REPLACE
 
 
-def test_changed_intermediates_reach_the_members() -> None:
+def test_changed_intermediate_ca_chain_is_rolled_out_to_members() -> None:
     """For instance, an intermediate was renewed. When the old one ended, all members would be refused."""
     world = serving(through(0, trusting=(ROOT, BELOW)))
     world.source = through(0, BELOW, trusting=(ROOT, BELOW))
@@ -107,7 +107,7 @@ def test_unresponsive_member_blocks_ca_rotation_and_is_reported() -> None:
     assert f"{NAMES[1]} (does not respond)" in plan.waiting
 
 
-def test_ca_rotation_completes_without_a_stopped_pod() -> None:
+def test_stopped_pod_does_not_block_ca_rotation() -> None:
     world = serving(material(1))
     world.members[NAMES[1]].loaded = None
     world.source = material(2)

@@ -102,7 +102,7 @@ async def test_failed_secret_write_keeps_the_current_password_valid(world: World
     assert world.secret("app")["SYB_PASSWORD"] == new, "removing the field rotates nothing"
 
 
-async def test_changes_of_a_provided_password_are_applied(world: World) -> None:
+async def test_password_change_in_the_referenced_secret_is_applied_to_the_user(world: World) -> None:
     path = world.user("app", passwordFrom={"name": "vault"})
     await world.settle()
     assert (world.reason(path), world.machine.credential(USER)) == ("PasswordMissing", None)

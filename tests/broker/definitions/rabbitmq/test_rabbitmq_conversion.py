@@ -120,7 +120,7 @@ def test_export_saved_on_windows_converts_identically() -> None:
     assert imported(saved)[0].queues == imported(raw)[0].queues
 
 
-def test_selected_vhost_is_imported_into_the_default_as_in_release_0_3() -> None:
+def test_selected_vhost_that_the_cluster_lacks_is_imported_into_the_default_vhost() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), vhost="staging")
     assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
     assert "create it first" in reasons["virtual host staging"]

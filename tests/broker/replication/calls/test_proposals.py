@@ -153,7 +153,7 @@ def test_rejected_proposal_is_retried_and_may_succeed(bench: Bench) -> None:
     assert answer.outcome == Done()
 
 
-def test_proposal_that_was_always_rejected_is_definitely_not_applied(bench: Bench) -> None:
+def test_proposal_rejected_on_every_attempt_fails_with_no_leader_instead_of_an_unknown_outcome(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=30)
     for _ in range(400):
@@ -188,7 +188,7 @@ def test_an_overloaded_leader_is_reported_at_once(bench: Bench) -> None:
     assert len(bench.proposals) == 0
 
 
-def test_pending_byte_limit_rejects_immediately_and_recovers(bench: Bench) -> None:
+def test_proposals_over_the_pending_byte_limit_are_rejected_until_space_is_freed(bench: Bench) -> None:
     command = Enqueue(Caller("u", b"c" * 16), ("k",), (), b"x" * (4 * limits.MIB))
     for _ in range(15):
         bench.proposals.add(command, deadline_s=30, future=Recorder())
@@ -234,7 +234,7 @@ def test_installing_a_snapshot_completes_pending_proposals_in_log_order(bench: B
     assert bench.replied == [early, late]
 
 
-def test_unsent_proposal_is_definitely_not_applied(bench: Bench) -> None:
+def test_unsent_proposal_fails_with_no_leader_instead_of_an_unknown_outcome(bench: Bench) -> None:
     bench.wire_is_up = False
     bench.open_route()
     _, answer = bench.add(deadline_s=2)

@@ -126,7 +126,7 @@ def test_inspection_is_read_only(disk: Disk) -> None:
     assert disk.files.steps == steps
 
 
-def test_running_member_is_not_inspected(disk: Disk) -> None:
+def test_inspection_fails_while_the_data_directory_is_in_use(disk: Disk) -> None:
     journal = disk.journal(1)
     with pytest.raises(DirectoryInUse):
         disk.read_survivor(1)
@@ -142,7 +142,7 @@ def test_inspection_rejects_an_empty_data_directory(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("read", [read_survivor, inspect])
-def test_directory_that_would_fail_startup_is_rejected(
+def test_inspection_rejects_a_stale_corrupt_or_missing_vote_file(
     disk: Disk, read: Callable[[SimulatedDisk, Path], object]
 ) -> None:
     disk.journal(1).close()
@@ -177,7 +177,7 @@ def test_quorum_of_surviving_members_is_computed_from_the_configuration_in_the_n
 
 
 @pytest.mark.parametrize("other", [{"cluster": "bakery"}, {"configuration": with_cluster_uid(FIRST, UID + 1)}])
-def test_survivors_of_two_clusters_are_not_compared(disk: Disk, other: dict[str, Any]) -> None:
+def test_recovery_rejects_data_directories_from_different_clusters(disk: Disk, other: dict[str, Any]) -> None:
     survivors = [disk.member(1), disk.member(2, **other)]
     with pytest.raises(RecoveryRefused, match="different clusters"):
         compare_survivors(survivors)

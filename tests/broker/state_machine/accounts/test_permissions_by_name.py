@@ -128,7 +128,7 @@ def test_a_binding_needs_the_permission_on_every_key_that_it_can_match(
     assert denied(replicas, RemoveBinding(ann, exchange, key, "shop.q")) == (missing and f"DeleteRoutingKey {missing}")
 
 
-def test_owning_an_exchange_does_not_widen_read_access(replicas: Replicas) -> None:
+def test_user_cannot_bypass_binding_permissions_through_an_exchange_it_created(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, AddRoutingKey=OWN + ",allow:events/shop.*")
     assert denied(replicas, DeclareExchange(ann, "shop.x", "fanout")) is None
     assert denied(replicas, AddBinding(ann, "events", "#", "shop.x", True)) == "AddRoutingKey events/#"
@@ -178,7 +178,7 @@ def test_exchange_with_the_reply_queue_prefix_still_requires_publish_permission(
     assert replicas.machine.decide(ann, PerformAction(Action.SUBMIT_MESSAGE, (entity,))) is not None
 
 
-def test_user_without_the_permission_gets_the_same_denial_as_in_earlier_releases() -> None:
+def test_create_queue_denial_omits_the_queue_name_at_state_version_2() -> None:
     replicas = Replicas(version=2)
     ann = replicas.user("ann", "PRODUCER")
     assert replicas.apply(queue(ann, "q")) == Rejected(Reason.FORBIDDEN, "", ("CreateQueue",))

@@ -63,7 +63,9 @@ def test_rejection_reports_only_messages_that_count_toward_the_limit(replicas: R
     assert replicas.apply(batch(replicas.root, ("q", b"a"))) == Rejected(Reason.QUEUE_FULL, "q", (2, 2, 1))
 
 
-def test_leased_messages_of_mixed_sizes_free_exactly_their_bytes(replicas: Replicas, ann: Caller) -> None:
+def test_only_the_bytes_of_unacked_messages_are_excluded_from_max_bytes_when_body_sizes_differ(
+    replicas: Replicas, ann: Caller
+) -> None:
     declare(replicas, 100, 9, overflow="skip")
     replicas.apply(frame(replicas.root, ("q", b"12345"), ("q", b"1"), ("q", b"123")))
     replicas.fetch(ann, "q", 1)
