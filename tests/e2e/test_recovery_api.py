@@ -122,7 +122,7 @@ def test_fencing_does_not_delete_a_pod_or_pvc_with_a_different_uid(place: Place)
     assert place.is_there("PersistentVolumeClaim", place.claim)
 
 
-def test_instructing_the_survivor_to_recover_fails_without_the_recovery_config_map(place: Place) -> None:
+def test_writing_the_recovery_file_fails_if_the_recovery_config_map_does_not_exist(place: Place) -> None:
     record = record_of(place, FenceTarget("", "", "", ""))
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))
@@ -130,7 +130,7 @@ def test_instructing_the_survivor_to_recover_fails_without_the_recovery_config_m
     assert place.seen() == ObservedRecovery()
 
 
-def test_beginning_a_quorum_recovery_does_not_yet_instruct_the_survivor_to_recover(place: Place) -> None:
+def test_beginning_a_quorum_recovery_creates_its_config_map_without_the_recovery_file(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     found = place.api.get("v1", "ConfigMap", place.names.namespace, place.names.recovery_config_map)
     assert found is not None

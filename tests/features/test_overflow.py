@@ -33,7 +33,7 @@ async def test_drop_oldest_drops_the_lowest_priority_first(broker: Broker) -> No
     assert await drain(broker, "q") == [b"urgent", b"new"]
 
 
-async def test_drop_oldest_never_drops_a_leased_message(broker: Broker) -> None:
+async def test_drop_oldest_queue_full_of_unacked_messages_rejects_the_publish(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=1, overflow="drop_oldest")
     await broker.publish("q", b"1")
     async with broker.consume("q") as consumer:

@@ -18,7 +18,7 @@ async def test_each_failure_multiplies_the_delay_by_the_factor(broker: Broker) -
     assert time.monotonic() - started >= 0.299  # The broker's clock counts whole milliseconds.
 
 
-async def test_other_messages_flow_during_a_backoff(broker: Broker) -> None:
+async def test_other_messages_are_delivered_while_a_nacked_message_waits_for_its_retry_delay(broker: Broker) -> None:
     await broker.create_queue("q", retry_delay_ms=3_600_000)
     await broker.publish_many("q", [b"1", b"2"])
     async with broker.consume("q", prefetch=1) as consumer:

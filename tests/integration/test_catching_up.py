@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 BACKLOG_MB = 10
 
 
-async def test_snapshots_are_compatible_with_the_previous_release(tmp_path: Path) -> None:
+async def test_lagging_member_catches_up_from_a_snapshot_sent_to_or_from_release_0_5(tmp_path: Path) -> None:
     earlier = installed(FIFTH).program
     with Cluster(tmp_path, settings={**SETTINGS, **STEADY}) as cluster:
         absences = Absences(cluster)

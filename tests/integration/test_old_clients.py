@@ -134,7 +134,7 @@ async def test_a_client_on_a_follower_does_not_notice_a_killed_leader(cluster: C
     assert not any(NON_LEADER in text for text in old_client.seen_texts)
 
 
-async def test_nacked_message_goes_to_another_consumer_if_there_is_one_and_otherwise_to_the_same_consumer(
+async def test_nacked_message_returns_to_the_same_consumer_only_if_there_is_no_other_consumer(
     cluster: Cluster,
 ) -> None:
     one, two = build_client(cluster), build_client(cluster)
@@ -188,7 +188,7 @@ async def _finds_a_leader(cluster: Cluster) -> bool:
     return True
 
 
-async def test_clients_behind_a_shared_address_are_not_redirected_to_the_leader(
+async def test_old_clients_publish_and_consume_through_a_load_balancer_before_and_after_a_leader_crash(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster(settings={"SYBLINE_GRPC__SHARED_ADDRESS": "true"})
@@ -221,7 +221,9 @@ async def test_clients_behind_a_shared_address_are_not_redirected_to_the_leader(
             await client.close()
 
 
-async def test_client_handles_short_token_and_lease_lifetimes(own_cluster: Callable[..., Cluster]) -> None:
+async def test_old_client_logs_in_again_after_token_expiry_and_expired_leases_redeliver_or_dead_letter(
+    own_cluster: Callable[..., Cluster],
+) -> None:
     """One cluster with short times for all tests that need them."""
     cluster = own_cluster(settings={"NODE_TTL": f"{LEASE_S:g}"})
     await cluster.start_and_wait()

@@ -42,7 +42,7 @@ async def measure_lease(holder: Client, other: Client, jump: list[tuple[Clocks, 
     return await wait_until(is_returned, what="the end of the lease", deadline_s=HANG_S)
 
 
-async def test_leases_and_sessions_keep_their_length_when_wall_clocks_jump_by_an_hour(cluster: Cluster) -> None:
+async def test_leases_and_sessions_do_not_expire_early_when_wall_clocks_jump_by_an_hour(cluster: Cluster) -> None:
     clocks = Clocks(cluster)
     leader = await cluster.start_and_wait()
     back, ahead = sorted({1, 2, 3} - {leader})

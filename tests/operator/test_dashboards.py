@@ -151,7 +151,7 @@ def test_every_panel_queries_existing_metrics_and_labels(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_every_variable_in_a_query_exists_and_has_values(path: Path) -> None:
+def test_every_dashboard_variable_is_defined_and_queries_an_existing_label(path: Path) -> None:
     board = json.loads(path.read_text())
     variables = {each["name"]: each for each in board["templating"]["list"]}
     used = re.findall(r"\$\{?([a-z]\w*)", json.dumps([board["panels"], board["templating"]]))
@@ -192,7 +192,9 @@ def test_no_query_merges_the_queues_of_two_virtual_hosts() -> None:
 
 # --- alerts ---
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: rule["alert"])
-def test_every_alert_queries_existing_metrics_and_links_to_a_heading(rule: dict[str, Any]) -> None:
+def test_every_alert_queries_existing_metrics_and_its_runbook_url_points_to_an_existing_heading(
+    rule: dict[str, Any],
+) -> None:
     _check(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]), result_labels(rule["expr"]), rule["alert"])
     page, _, heading = rule["annotations"]["runbook_url"].partition("#")
     assert page.startswith("docs/"), "the chart puts the address of the docs before it"

@@ -60,7 +60,7 @@ async def test_double_ack_closes_the_channel_and_keeps_the_first_ack(member: Amq
     assert (ending(await channel.receive()), counts(member)) == (("channel", 406), (2, 0))
 
 
-async def test_recover_redelivers_up_to_the_delivery_limit(member: Amqp) -> None:
+async def test_basic_recover_redelivers_until_the_delivery_limit_drops_the_message(member: Amqp) -> None:
     channel = await with_queue(member, b"poison", arguments={"x-delivery-limit": 2})
     for delivery in range(3):  # As on RabbitMQ 4.2.
         assert (await channel.call("basic.get", queue="q"))["redelivered"] == (delivery > 0)
@@ -68,7 +68,7 @@ async def test_recover_redelivers_up_to_the_delivery_limit(member: Amqp) -> None
     assert counts(member) == (0, 0)
 
 
-async def test_prefetch_limits_leased_messages_and_each_ack_frees_one_slot(member: Amqp) -> None:
+async def test_prefetch_limits_unacked_messages_and_each_ack_allows_one_more_delivery(member: Amqp) -> None:
     channel = await with_queue(member, *THREE, b"4")
     await channel.call("basic.qos", prefetch_count=2)
     await channel.call("basic.consume", queue="q")
@@ -108,7 +108,7 @@ async def test_channel_prefetch_limits_unacked_messages_across_queues_and_serves
     assert set(served[:4]) == set("abc")
 
 
-async def test_a_queue_that_gets_a_message_in_every_commit_does_not_starve_the_others(member: Amqp) -> None:
+async def test_busy_queue_does_not_starve_another_queue_under_a_shared_channel_prefetch(member: Amqp) -> None:
     channel, served = await sharing(member, "ab", 1), ""
     for tag in range(1, 7):
         served += (await channel.receive())["consumer_tag"]
@@ -302,7 +302,7 @@ async def test_basic_get_finds_a_queue_just_declared_at_another_member(member: A
     assert (await channel.call("basic.get", queue="q")).name == "basic.getempty"
 
 
-async def test_an_ack_that_was_not_applied_is_retried(member: Amqp) -> None:
+async def test_ack_is_retried_after_the_raft_log_rejects_it_as_overloaded(member: Amqp) -> None:
     channel = await consuming(member, b"1")
     member.api.log.error = Overloaded("pending proposals")
     channel.send("basic.ack", delivery_tag=1)
@@ -361,7 +361,7 @@ def _has_seen_delivery(member: Amqp) -> bool:
     return any(each.consumers.tags._ticks for one in member.server._connections for each in one.channels.values())
 
 
-async def test_an_ack_after_a_lost_lease_closes_the_channel(member: Amqp) -> None:
+async def test_ack_after_lease_expiry_and_redelivery_closes_the_channel(member: Amqp) -> None:
     channel, other = await with_queue(member, b"1"), await member.channel()
     await channel.call("basic.get", queue="q")
     for _ in range(2):  # The connections are renewed, and the lease is not.

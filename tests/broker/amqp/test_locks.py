@@ -72,7 +72,7 @@ async def held_until(member: Amqp, channel: Channel, event) -> Method:
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_declare_or_consume_closes_the_channel_if_a_client_of_a_live_member_has_exclusive_use_of_the_queue(
+async def test_declare_or_consume_closes_the_channel_on_an_exclusivity_conflict_with_a_client_of_a_live_member(
     member: Amqp, lock: str
 ) -> None:
     member.api.log.heard_ages_s[2] = 0.0
@@ -172,7 +172,7 @@ async def test_redeclared_auto_delete_exchange_survives_the_cleanup_of_a_dead_me
     assert not names()
 
 
-async def test_redeclaring_an_auto_delete_exchange_proposes_no_keep_exchange_command_if_all_members_are_alive(
+async def test_redeclaring_an_auto_delete_exchange_needs_no_log_entry_to_keep_it_if_all_members_are_alive(
     member: Amqp,
 ) -> None:
     await redeclare_exchanges(member)

@@ -106,7 +106,7 @@ def stalled_hashes(api: Api, monkeypatch: pytest.MonkeyPatch) -> Iterator[thread
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("stalled_hashes")
-async def test_hundreds_of_users_log_in_together_without_waiting_for_scrypt(api: Api) -> None:
+async def test_300_users_with_imported_hashes_log_in_concurrently_without_waiting_for_scrypt(api: Api) -> None:
     users = [f"user-{number}" for number in range(300)]
     for user in users:
         api.log.apply(CreateUser(api.admin, user, hashed("sha256", user)))

@@ -48,7 +48,7 @@ def _small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("producer", [b"producer", b""])
-async def test_frame_exceeding_log_entry_limit_is_split_and_stored_in_order(producer: bytes) -> None:
+async def test_publish_batch_over_the_log_entry_limit_is_split_and_stored_in_order(producer: bytes) -> None:
     async with serving_api() as api, api.client() as client:
         subscribe(api)
         request = events()
@@ -59,7 +59,7 @@ async def test_frame_exceeding_log_entry_limit_is_split_and_stored_in_order(prod
             assert bodies_of(await consume.read()) == BODIES[:2] + BODIES[3:6]
 
 
-async def test_next_frame_is_stored_after_all_parts_of_a_split_frame() -> None:
+async def test_publish_order_is_kept_after_a_batch_that_is_split_into_several_log_entries() -> None:
     async with serving_api() as api, api.client() as client, stream(client, "Publish") as publish:
         subscribe(api)
         await publish.write(events())
@@ -71,7 +71,7 @@ async def test_next_frame_is_stored_after_all_parts_of_a_split_frame() -> None:
 
 @pytest.mark.parametrize("parts_stored", [1, 4, 8, 10])
 @pytest.mark.parametrize("later_cost_max", [12, 70, 10_000])
-async def test_resent_publish_frame_has_the_same_outcome_however_it_is_split_into_log_entries(
+async def test_resent_publish_batch_has_the_same_outcome_however_it_is_split_into_log_entries(
     monkeypatch: pytest.MonkeyPatch, parts_stored: int, later_cost_max: int
 ) -> None:
     async with serving_api() as api, api.client() as client:

@@ -97,7 +97,9 @@ async def test_hash_of_release_0_1_verifies_and_is_marked_outdated(hasher: Passw
     assert not hasher.is_outdated(replace(stored, cost_n=CHEAP_N * 8)), "what costs more stays"
 
 
-async def test_pepper_keys_the_hash_and_only_its_fingerprint_is_stored(hasher: PasswordHasher) -> None:
+async def test_password_is_hmaced_with_the_pepper_and_only_the_pepper_fingerprint_is_stored(
+    hasher: PasswordHasher,
+) -> None:
     pepper = b"only on the members"
     peppered = PasswordHasher(pepper=pepper, cost_n=CHEAP_N)
     stored = await peppered.hash("secret", deadline_s=DEADLINE_S)

@@ -63,7 +63,7 @@ async def test_redeclaring_an_updated_queue_accepts_its_current_or_its_original_
     assert policy_of(api, "q") == QueueFeatures(message_ttl_ms=2_000, max_priority=2)
 
 
-async def test_legacy_create_and_set_limits_calls_preserve_newer_queue_options(
+async def test_create_queue_rpc_and_limit_updates_keep_the_other_options_of_an_existing_queue(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     await broker.create_queue("q", max_messages=7, retry_delay_ms=5)
@@ -179,7 +179,9 @@ async def test_member_of_release_0_2_accepts_limits_and_rejects_newer_queue_opti
 
 
 # --- the command line ---
-async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_queues_update_changes_options_which_appear_in_the_audit_log_and_queue_list(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
     await broker.create_queue("q", single_active_consumer=True, dead_letter_exchange="failed", max_attempts=3)
     assert "go to the exchange failed at failure 3" in (await typed("queues show q"))[1]
     with capture_logs() as lines:
@@ -203,7 +205,9 @@ def test_out_of_range_duration_is_rejected(capsys: pytest.CaptureFixture[str]) -
         assert "allowed: 0, or a duration such as 30s or 5m, from 50ms to 3650d" in capsys.readouterr().err
 
 
-async def test_scheduled_and_blocked_messages_are_counted_and_peeked(broker: sybline.Broker, typed: Typed) -> None:
+async def test_queue_list_and_peek_show_delayed_messages_and_those_blocked_by_their_message_group(
+    broker: sybline.Broker, typed: Typed
+) -> None:
     await broker.create_queue("q")
     await broker.publish_many("q", [b"first", b"second", b"third"], group="ann")
     await broker.publish("q", b"later", delay=7_200)
@@ -216,7 +220,7 @@ async def test_scheduled_and_blocked_messages_are_counted_and_peeked(broker: syb
     assert {row[-1]: row[1] for row in peeked[1:]}.items() >= {"second": "blocked", "later": "scheduled"}.items()
 
 
-def test_peek_has_a_column_for_each_feature_that_its_messages_use() -> None:
+def test_peek_shows_expiry_priority_group_and_routing_columns_only_if_a_message_has_them() -> None:
     plain = pb.StoredMessage(id=1, state=pb.MESSAGE_STATE_READY, body=b"a", destination={"routing_key": "q"})
     assert list_messages_table("q", [plain], 0)[0].split() == ["ID", "STATE", "AGE", "FAILED", "REASON", "BODY"]
     deaths = [{"queue": "a", "reason": "expired", "count": 2}, {"queue": "b", "reason": "discarded", "count": 1}]

@@ -7,7 +7,9 @@ from tests.support.admin_cli import Typed
 pytestmark = pytest.mark.slow
 
 
-async def test_deleting_a_missing_object_reports_the_virtual_host(typed: Typed) -> None:
+async def test_deleting_a_missing_object_exits_0_and_says_nothing_changed_in_the_named_virtual_host(
+    typed: Typed,
+) -> None:
     steps = {
         "vhosts create v": "vhosts delete v --yes",
         "queues create q --vhost v": "queues delete q --yes --vhost v",

@@ -11,7 +11,7 @@ from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 
-async def test_the_blocking_broker_manages_exchanges_and_bindings(api: Api) -> None:
+async def test_blocking_client_creates_lists_and_deletes_exchanges_and_bindings(api: Api) -> None:
     def manage() -> None:
         with sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD).blocking() as broker:
             broker.create_queue("q")

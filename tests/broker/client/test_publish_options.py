@@ -150,7 +150,7 @@ async def test_every_publish_method_reports_skipped_full_queues(broker: sybline.
     assert (await broker.queue_info("q")).ready == 7
 
 
-async def test_publish_frame_with_message_options_is_size_limited_and_a_plain_publish_omits_the_option_fields(
+async def test_publish_batch_with_options_has_a_message_count_limit_and_a_plain_publish_uses_the_old_format(
     broker: sybline.Broker, frames: Frames
 ) -> None:
     await broker.publish("q", b"x", mandatory=False)

@@ -117,7 +117,7 @@ async def test_timeout_on_an_unreachable_cluster_is_retryable_with_a_known_outco
             assert "failed to connect" in str(error)
 
 
-async def test_unawaited_publishes_time_out_on_flush_and_close_is_bounded(
+async def test_batch_publish_flush_and_close_time_out_on_an_unresponsive_connection(
     relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "FRAME_BYTES", 1)

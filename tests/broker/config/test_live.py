@@ -84,7 +84,7 @@ async def test_invalid_file_is_rejected_entirely_and_logged_once(running: Runnin
     assert running.live.refusals == 1
 
 
-async def test_settings_apply_once_their_secret_file_exists(running: Running, tmp_path: Path) -> None:
+async def test_rejected_reload_succeeds_once_the_missing_secret_file_exists(running: Running, tmp_path: Path) -> None:
     pepper = tmp_path / "pepper"
     wanted = {"passwords": {"pepper_file": str(pepper)}, "queues": {"lease_s": 60}}
     assert [line["event"] for line in await running.write(wanted)] == ["settings_refused"]
@@ -107,7 +107,9 @@ async def test_rejected_reload_is_logged_again_when_its_reason_changes(running: 
 
 
 @pytest.mark.parametrize("content", ["queues: [", "quues:\n  lease_s: 5\n", "[]", "\x00", 'a: "\\UFFFFFFFF"'])
-async def test_reload_validates_like_startup(running: Running, content: str) -> None:
+async def test_reload_rejects_malformed_yaml_or_unknown_keys_and_accepts_a_later_valid_file(
+    running: Running, content: str
+) -> None:
     (line,) = await running.write(content)
     assert line["event"] == "settings_refused"
     await running.write({"queues": {"lease_s": 5}})

@@ -62,7 +62,7 @@ async def get_queue(client: InProcessClient, name: str, vhost: str = "") -> Any:
     return (await client.call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name), vhost=vhost)).queue
 
 
-async def test_each_virtual_host_gets_its_own_objects() -> None:
+async def test_apply_creates_queues_policies_and_bindings_separately_in_each_virtual_host() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         await apply(mover, FILE)
@@ -139,7 +139,7 @@ async def test_orphaned_dead_letter_queue_in_a_virtual_host_does_not_block_apply
         assert await apply(mover, "queues: {new: {}}") == ["create queue new"]
 
 
-async def test_binding_without_arguments_keeps_existing_arguments_except_on_a_headers_exchange() -> None:
+async def test_applying_a_binding_without_arguments_replaces_one_with_arguments_only_on_a_headers_exchange() -> None:
     file = "queues: {{q: }}\nexchanges: {{t: {{kind: topic, bindings: [{0}]}}, h: {{kind: headers, bindings: [{0}]}}}}"
     async with cluster() as api:
         await apply(log_in(api, "mover"), file.format("{queue: q, arguments: {a: 1}}"))
@@ -202,6 +202,6 @@ def test_older_members_reject_virtual_hosts() -> None:
         (4, {"max_messages": "no limit", "max_attempts": 3}),
     ],
 )
-def test_export_uses_limit_names_that_all_members_accept(version: int, spelled: dict[str, Any]) -> None:
+def test_export_uses_the_old_queue_limit_key_names_below_state_version_4(version: int, spelled: dict[str, Any]) -> None:
     queue = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 3}
     assert replace(EARLIER, queues={"q": queue}, state_version=version).as_content("both")["queues"] == {"q": spelled}

@@ -242,7 +242,7 @@ async def test_token_passed_as_a_path_is_not_echoed_in_the_error(
     assert token.split(".")[1] not in shown
 
 
-async def test_errors_logs_and_listings_use_the_same_token_identity(site: Site) -> None:
+async def test_api_errors_and_connection_logs_name_a_jwt_user_by_its_oidc_prefixed_subject(site: Site) -> None:
     for scope, path in (("", "/whoami"), ("management", "/queues/other"), ("management", "/parameters")):
         token = site.provider.token(scope=f"sybline.read:%2F/q sybline.tag:{scope}")
         assert "'oidc:ann'" in (await site.management.ask(path, authorization=f"Bearer {token}")).text
@@ -305,7 +305,9 @@ async def test_consumer_waits_for_a_token_refresh_unless_it_never_logged_in(
         assert (await anext(consumer)).failures == 0
 
 
-async def test_celery_treats_a_late_token_refresh_as_an_outage(site: Site, tmp_path: Path) -> None:
+async def test_celery_gets_unavailable_error_for_an_expired_token_only_after_an_earlier_successful_login(
+    site: Site, tmp_path: Path
+) -> None:
     def connect() -> None:
         with kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)}) as each:
             each.transport.close_connection(each.transport.establish_connection())

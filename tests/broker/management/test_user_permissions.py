@@ -44,7 +44,7 @@ async def may_publish(site: Site, key: str) -> bool:
     return (await site.ask("/exchanges/%2F/events/publish", "ann", "POST", message)).status == 200
 
 
-async def test_repeated_requests_write_nothing_and_keep_topic_permissions(site: Site) -> None:
+async def test_repeated_user_and_permission_puts_write_no_log_entries_and_keep_topic_permissions(site: Site) -> None:
     await site.change("PUT", "/exchanges/%2F/events", {"type": "topic"})
     indexes = []
     for _ in range(2):

@@ -62,7 +62,7 @@ async def test_a_cluster_grows_from_one_to_five_and_back_and_loses_nothing(tmp_p
         await refused(group.change(Remove(number_of(group.running[places[4]]))), ChangeReason.LAST_VOTER)
 
 
-async def test_removed_member_fails_its_batched_commands_immediately(tmp_path: Path) -> None:
+async def test_proposal_on_a_removed_member_fails_immediately_with_no_leader(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         await group.formed()
         root = await Root.create(await group.leader())
@@ -204,7 +204,9 @@ async def test_initial_member_that_lost_its_disk_never_votes_under_its_old_id(tm
         assert len((await group.formed()).voters) == 3
 
 
-async def test_two_clusters_of_one_name_reject_each_other(tmp_path: Path) -> None:
+async def test_member_of_another_cluster_with_the_same_cluster_id_is_rejected_and_causes_no_election(
+    tmp_path: Path,
+) -> None:
     async with running(Group(tmp_path / "a")) as ours, running(Group(tmp_path / "b")) as theirs:
         await ours.formed()
         await theirs.formed()

@@ -153,7 +153,7 @@ async def test_body_of_the_maximum_size_is_accepted_when_every_character_is_json
     assert (await site.ask("POST", "/broker/submit", {"routingKey": "orders", "data": text})).status == 202
 
 
-async def test_batch_publish_accepts_40000_messages_despite_the_json_value_limit(site: Site) -> None:
+async def test_batch_of_40000_messages_is_not_rejected_for_too_many_json_elements(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", *["x"] * 40_000)
 

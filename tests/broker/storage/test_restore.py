@@ -81,7 +81,9 @@ def test_restore_under_another_cluster_id_still_detects_corrupt_files(
             source.stage(staged, "another", damaged=name, offset=offset)
 
 
-def test_interrupted_restore_is_redone_but_never_deletes_a_members_log(source: Source, tmp_path: Path) -> None:
+def test_interrupted_restore_can_be_rerun_but_a_directory_with_an_existing_raft_log_is_rejected(
+    source: Source, tmp_path: Path
+) -> None:
     with stage_restore(FILES, tmp_path) as staged:
         source.stage(staged, "test")
         (staged.root / "group-0").rename(tmp_path / "group-0")

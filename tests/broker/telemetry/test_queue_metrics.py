@@ -51,7 +51,7 @@ def test_temporary_queues_are_aggregated_with_a_separate_fill_ratio_per_overflow
     assert page['sybline_queue_fill_ratio{queue="_other",limit="messages",overflow="skip"}'] == 1
 
 
-def test_queue_that_becomes_temporary_adds_only_later_counter_increments_to_the_catch_all_series() -> None:
+def test_queue_that_becomes_temporary_adds_only_later_counts_to_the_series_labelled_other() -> None:
     table = QueueMetrics()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
@@ -86,7 +86,7 @@ def test_removal_counter_of_a_deleted_queue_is_exported_for_ten_more_minutes() -
     assert removals(scrape(table=table, now_ms=600_000)) == {}
 
 
-def test_messages_deleted_with_a_queue_count_in_the_catch_all_series_if_its_name_is_reused() -> None:
+def test_messages_deleted_with_a_queue_count_in_the_series_labelled_other_if_its_name_is_reused() -> None:
     table = QueueMetrics()
     scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
     deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
@@ -134,7 +134,7 @@ def test_removal_counter_of_a_deleted_queue_is_not_merged_with_a_same_named_queu
     assert removed == {'sybline_messages_removed_total{queue="q",vhost="shop",reason="queue_deleted"}': 4}
 
 
-def test_queues_of_a_deleted_vhost_are_counted_in_the_catch_all_series() -> None:
+def test_queues_of_a_deleted_vhost_are_counted_in_the_series_labelled_other() -> None:
     page = scrape(replace(queue("q", ready=5), vhost=7))
     assert {name: n for name, n in page.items() if "backlog" in name} == {'sybline_queue_backlog{queue="_other"}': 5}
 

@@ -24,7 +24,7 @@ ODD_IDS = ["orders.", ".a", "a..b", "..", "a" * 64]
 @given(IDS)
 @example("orders.")
 @example("a" * 64)
-def test_cluster_uri_is_valid_for_the_go_url_parser(cluster_id: str) -> None:
+def test_host_of_the_certificate_uri_has_only_dns_labels_of_1_to_63_characters(cluster_id: str) -> None:
     """Go's crypto/x509 refuses empty labels; some releases also refuse labels of more than 63 characters."""
     host = urlsplit(peer_identity(cluster_id)).netloc
     assert not host or all(1 <= len(label) <= 63 for label in host.split("."))
@@ -33,11 +33,11 @@ def test_cluster_uri_is_valid_for_the_go_url_parser(cluster_id: str) -> None:
 @pytest.mark.slow
 @given(IDS, IDS)
 @example("a", "peer:a")
-def test_two_clusters_never_share_a_uri(one: str, other: str) -> None:
+def test_different_cluster_ids_never_share_a_certificate_san_uri(one: str, other: str) -> None:
     assert (one == other) == bool(set(peer_identities(one)) & set(peer_identities(other)))
 
 
-def test_common_cluster_ids_keep_the_uri_of_release_0_1() -> None:
+def test_ordinary_cluster_ids_keep_the_certificate_san_uri_of_release_0_1() -> None:
     for cluster_id in ("sybline", "orders-prod", "shop.orders", "my_cluster", "-a"):
         assert peer_identities(cluster_id) == (f"sybline://{cluster_id}/peer",)
 

@@ -48,7 +48,7 @@ FORGED = [
 ]
 
 
-def test_each_readme_guarantee_has_an_assertion_and_an_injected_violation() -> None:
+def test_each_readme_guarantee_has_a_checker_and_a_test_case_that_violates_it() -> None:
     table = (ROOT / "README.md").read_text(encoding="utf-8").split("## Guarantees")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (\w[^|]*) \|", table, re.MULTILINE)[1:]
     assert set(rows) == set(GUARANTEES) == {name for name, _ in FORGED}

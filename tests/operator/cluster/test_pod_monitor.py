@@ -56,11 +56,11 @@ def test_missing_pod_monitor_crd_is_reported_in_the_monitored_condition() -> Non
     assert "podmonitors.monitoring.coreos.com" in fact.message
 
 
-def test_missing_permission_is_reported_with_the_server_message() -> None:
+def test_http_403_on_applying_the_pod_monitor_is_reported_in_the_monitored_condition() -> None:
     assert "403" in keep(Server(403)).message
 
 
-def test_unavailable_webhook_is_reported_with_the_server_message() -> None:
+def test_http_500_on_applying_the_pod_monitor_is_reported_in_the_monitored_condition() -> None:
     fact = keep(Server(500))
     assert fact.reason in REFUSALS
     assert "500" in fact.message
@@ -72,7 +72,7 @@ def test_unresponsive_or_overloaded_api_server_aborts_the_reconcile(status: int)
         keep(Server(status))
 
 
-def test_pod_monitor_is_applied_once_and_reported() -> None:
+def test_unchanged_pod_monitor_is_not_reapplied_and_the_monitored_condition_stays_true() -> None:
     server = Server(200)
     assert keep(server, SCRAPED).is_true
     server.status = 500  # a second write would be refused
@@ -94,7 +94,7 @@ def test_monitored_condition_is_false_until_members_are_scraped(members: list[Js
     assert f"has not scraped {who} recently" in fact.message
 
 
-def test_restart_or_long_scrape_interval_is_not_reported_as_an_outage() -> None:
+def test_monitored_condition_stays_true_after_a_member_restart_or_with_a_long_scrape_interval() -> None:
     assert keep(Server(200), SCRAPED, NEVER, running_s=20.0).is_true
     assert not keep(Server(200), NEVER, NEVER, running_s=20.0).is_true
     assert keep(Server(200), {"scrapes": 5, "last_scrape_age_s": 290.0}, interval="5m").is_true

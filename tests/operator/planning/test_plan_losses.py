@@ -142,7 +142,7 @@ def test_terminating_volume_needed_for_quorum_is_kept_even_if_the_status_is_lost
     assert 1 in world.disks
 
 
-def test_new_cluster_bootstraps_even_if_its_claims_were_deleted() -> None:
+def test_new_cluster_bootstraps_even_if_its_pvcs_were_deleted() -> None:
     world = World("bad")
     strive(world, Goal(3, "bad"))
     for ordinal in list(world.claims):
@@ -231,7 +231,7 @@ def test_cloned_volume_is_reported_and_does_not_block_repair_of_other_members() 
     assert len(world.voters()) == 4
 
 
-def test_deletion_is_not_advised_for_a_volume_restored_under_another_name() -> None:
+def test_status_advises_keeping_a_volume_that_was_restored_under_another_pod_name() -> None:
     """It may be the only disk with the messages."""
     world = World("a")
     settle(world, Goal(2, "a"))

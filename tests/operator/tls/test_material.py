@@ -143,7 +143,9 @@ def test_secret_may_contain_additional_cas() -> None:
         ("10.1.2.4", False),
     ],
 )
-def test_host_names_are_matched_by_tls_rules(host: str, has_it: bool) -> None:
+def test_certificate_host_matching_ignores_case_and_supports_single_label_wildcards_and_ips(
+    host: str, has_it: bool
+) -> None:
     pair = issue(hosts=(*HOSTS, "10.1.2.3"))
     assert is_valid_for_host(x509.load_pem_x509_certificate(pair.certificate), host) is has_it
 

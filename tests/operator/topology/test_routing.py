@@ -79,7 +79,7 @@ async def test_existing_exchange_is_adopted_only_if_its_type_matches(world: Worl
     )
 
 
-async def test_second_resource_for_the_same_exchange_cannot_delete_it_and_adopts_it_once_the_first_is_deleted(
+async def test_duplicate_exchange_resource_cannot_delete_the_exchange_and_adopts_it_once_the_owner_is_deleted(
     world: World,
 ) -> None:
     first = world.exchange("events", onDelete="Delete")
@@ -104,7 +104,7 @@ async def test_second_resource_for_the_same_exchange_cannot_delete_it_and_adopts
         ("Delete", False, True, False),
     ],
 )
-async def test_exchange_with_bindings_is_kept_if_the_operator_missed_the_deletion_event_of_its_custom_resource(
+async def test_exchange_with_bindings_is_deleted_only_with_policy_delete_and_an_observed_resource_deletion(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     world.queue("orders")

@@ -153,7 +153,9 @@ def test_probe_handshake_returns_the_peers_identity_without_checking_cluster_mem
 
 
 @pytest.mark.parametrize("upgraded", [(), (3,), (1,), (1, 3)])
-def test_secret_with_a_line_break_works_across_releases(upgraded: tuple[int, ...]) -> None:
+def test_shared_secret_with_a_trailing_newline_authenticates_between_release_0_1_and_current_peers(
+    upgraded: tuple[int, ...],
+) -> None:
     """Release 0.1.0 kept the line break in the secret. Two upgraded members may read it differently."""
     earlier = {1: b"s3cret\n", 3: b"s3cret\n" if upgraded != (1, 3) else b"s3cret\r\n"}
     as_first = {member: {"secret": earlier[member]} for member in (1, 3)}

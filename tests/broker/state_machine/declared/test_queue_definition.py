@@ -29,7 +29,7 @@ from tests.support.queue_definitions import declaration_of, random_definition, r
 from tests.support.released_logs import replay_pinned
 
 
-def test_random_valid_policies_give_storable_options_for_random_queues():
+def test_effective_options_of_random_queues_and_policies_round_trip_through_the_stored_format():
     rng, applied = random.Random(1), 0
     for _ in range(400):
         try:

@@ -93,7 +93,9 @@ def test_deduplication_is_per_user_and_skips_batches_without_a_producer_id(repli
     assert replicas.counts("q") == (4, 0, 0)
 
 
-def test_producer_state_expires_after_a_day_or_with_its_user(replicas: Replicas) -> None:
+def test_producer_deduplication_state_is_dropped_after_an_idle_day_or_when_its_user_is_deleted(
+    replicas: Replicas,
+) -> None:
     ann = replicas.user("ann", "PRODUCER")
     for by in (replicas.root, ann):
         send(replicas, 1, ("q", b"1"), by=by)
@@ -105,7 +107,9 @@ def test_producer_state_expires_after_a_day_or_with_its_user(replicas: Replicas)
     assert isinstance(send(replicas, 1, ("q", b"1")), Enqueued)
 
 
-def test_oldest_producer_is_evicted_at_the_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_least_recently_used_producer_is_evicted_from_a_full_deduplication_table(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 2)
     for name, number in ((b"a", 1), (b"b", 1), (b"a", 2), (b"c", 1)):  # `b` is silent for longest
         send(replicas, number, ("q", b"1"), producer=name)

@@ -126,7 +126,7 @@ def test_unchanged_pages_are_not_rewritten() -> None:
     assert new[0].total_bytes < 4 * PAGE_BYTES + 64
 
 
-def test_pinned_files_stay_until_they_are_unpinned() -> None:
+def test_pinned_checkpoint_files_survive_later_checkpoints_and_are_deleted_when_unpinned() -> None:
     member = Member()
     member.change(60)
     member.save()
