@@ -34,7 +34,7 @@ def test_wildcard_address_falls_back_to_ipv4(monkeypatch: pytest.MonkeyPatch) ->
         assert answers("127.0.0.1", listener.getsockname()[1])
 
 
-def test_port_in_use_is_reported_with_its_purpose() -> None:
+def test_port_in_use_error_names_the_listener_host_and_port() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(OSError, match=f"cannot listen for members on 127.0.0.1 port {port}: A"):

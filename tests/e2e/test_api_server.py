@@ -67,7 +67,7 @@ def test_reducing_the_storage_size_is_rejected(api: KubernetesApi, names: Names)
     api.apply(cluster(names, storage={"size": "3Gi"}))
 
 
-def test_failed_volume_expansion_can_be_reverted_but_not_below_the_actual_size(
+def test_unapplied_storage_size_increase_can_be_reverted_but_not_below_the_actual_volume_size(
     api: KubernetesApi, names: Names
 ) -> None:
     api.apply(cluster(names, image=IMAGE, storage={"size": "2Gi"}))
@@ -160,7 +160,9 @@ def test_unowned_config_map_named_like_the_bootstrap_config_map_is_neither_used_
     assert api.get("apps/v1", "StatefulSet", names.namespace, names.stateful_set) is None
 
 
-def test_quota_rejection_is_reported_and_blocks_nothing_else(api: KubernetesApi, names: Names) -> None:
+def test_service_rejected_by_a_resource_quota_is_reported_and_the_statefulset_is_still_created(
+    api: KubernetesApi, names: Names
+) -> None:
     quota = {"hard": {"services.loadbalancers": "0"}}
     where = {"name": "none", "namespace": names.namespace}
     api.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": where, "spec": quota})
@@ -242,7 +244,7 @@ def settled(api: KubernetesApi, names: Names) -> None:
     wait_for("a reconcile that writes nothing", is_quiet, deadline_s=60.0)
 
 
-def test_drift_in_children_is_repaired(api: KubernetesApi, names: Names) -> None:
+def test_manual_changes_to_the_peer_and_client_services_are_reverted(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     run(

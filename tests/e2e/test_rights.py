@@ -25,7 +25,7 @@ def test_forbidden_request_is_reported_and_does_not_count_as_permission_use() ->
     assert judge({PODS, SECRETS}, requests) == ["granted and never used: get secrets"]
 
 
-def test_admission_rejection_is_not_a_missing_permission() -> None:
+def test_http_403_for_a_granted_permission_is_not_reported_as_a_missing_permission() -> None:
     requests = [request("get", "secrets", 200), request("get", "secrets", 403)]
     assert judge({SECRETS}, requests) == []
 
@@ -40,7 +40,7 @@ def test_apply_that_creates_an_object_uses_the_create_permission() -> None:
     assert judge(rights, [request("patch", "services", 200)]) == ["granted and never used: create services"]
 
 
-def test_subresource_is_a_separate_permission() -> None:
+def test_request_to_a_subresource_counts_as_use_of_the_subresource_permission() -> None:
     rights = {Right("", "things/status", "patch")}
     assert judge(rights, [request("patch", "things", 200, "status")]) == []
 

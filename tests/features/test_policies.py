@@ -204,7 +204,7 @@ async def test_matching_alternate_exchange_policies_counts_toward_the_routing_co
     assert reply.keys[0].refused.reason.name == reason
 
 
-async def test_higher_priority_policy_overrides_the_alternate_exchange(amqp):
+async def test_alternate_exchange_policy_is_ignored_if_a_higher_priority_policy_matches(amqp):
     channel = await confirming(amqp, "rest")
     await channel.call("queue.bind", queue="rest", exchange="amq.fanout")
     put_policy(amqp.api, {"alternate-exchange": "amq.fanout"})
@@ -288,7 +288,7 @@ DROP, REJECT = {"x-max-length": 5, "x-overflow": "drop-head"}, {"overflow": "rej
         ("stream", "retention_ms", 2_000, {"x-max-age": "1s"}, {"max-age": "3s"}, 3_000),
     ],
 )
-async def test_effective_options_follow_the_documented_precedence(
+async def test_precedence_of_queue_options_x_arguments_and_policies_depends_on_the_option_and_queue_type(
     amqp, queue_type, name, option, arguments, policy, expected
 ):
     put_policy(amqp.api, policy, "^q$")

@@ -222,7 +222,7 @@ async def test_a_wrong_pepper_is_rejected_before_the_download(
 
 
 @pytest.mark.parametrize("kind", ["s3", "directory"])
-async def test_full_backup_store_fails_the_backup_and_keeps_earlier_backups_intact(
+async def test_backup_to_a_store_without_free_space_fails_and_keeps_earlier_backups_intact(
     source: Cluster, tmp_path: Path, kind: str
 ) -> None:
     with SmallDisks(tmp_path, 1, disk_bytes=48 * MIB) as disks, contextlib.ExitStack() as stack:

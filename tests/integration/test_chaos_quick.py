@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on
 SEED = 3
 
 
-async def test_short_chaos_run_finds_no_violations(tmp_path: Path) -> None:
+async def test_short_run_with_random_faults_violates_no_delivery_guarantee(tmp_path: Path) -> None:
     outcome = await run_chaos(tmp_path, QUICK, SEED)
     assert outcome.is_clean, outcome.summary()
 

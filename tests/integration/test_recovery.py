@@ -104,7 +104,7 @@ async def own_status(address: str) -> admin.MemberStatusResponse | None:
     return None
 
 
-async def test_one_survivor_recovers_and_the_old_members_cannot_rejoin(tmp_path: Path) -> None:
+async def test_forced_recovery_from_one_member_keeps_its_messages_and_old_members_cannot_rejoin(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"SNAPSHOT_THRESHOLD": "100"}) as cluster:
         leader = await cluster.start_and_wait()
         survivor = next(n for n in cluster.members if n != leader)

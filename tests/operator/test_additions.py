@@ -61,7 +61,7 @@ def test_sidecars_cannot_mount_member_secrets_or_data(extra: Json, words: str) -
     check_references(spec, Names("shop", "others"))  # their Secrets and disks have other names
 
 
-def test_user_certificate_cannot_come_from_an_operator_secret() -> None:
+def test_tls_secret_name_that_refers_to_an_operator_managed_secret_is_rejected() -> None:
     spec = parse_spec({"tls": {"mode": "Secret", "secretName": "orders-tls"}})
     with pytest.raises(SpecError, match=r"Secret orders-tls .* name another one"):
         check_references(spec, Names("shop", "orders"))
@@ -112,7 +112,7 @@ def test_null_security_setting_counts_as_unset() -> None:
         assert beside["securityContext"] == broker["securityContext"]
 
 
-def test_wrongly_typed_values_are_left_to_api_server_validation() -> None:
+def test_wrongly_typed_pod_template_values_are_left_to_kubernetes_to_validate() -> None:
     context = {"appArmorProfile": "RuntimeDefault", "seLinuxOptions": "level"}
     container = {"name": "a", "image": "a", "securityContext": context}
     secret = {"name": "a", "secret": {"secretName": ["orders-ca"]}}

@@ -50,7 +50,9 @@ def mend(stub: ApiStub, found: Json) -> None:
     repair_stateful_set(KubernetesApi(stub.new_client()), wanted(), seen, template=template)
 
 
-def test_drift_repair_removes_pod_template_additions_but_keeps_statefulset_annotations(stub: ApiStub) -> None:
+def test_drift_repair_removes_manually_added_containers_and_env_vars_but_keeps_statefulset_annotations(
+    stub: ApiStub,
+) -> None:
     found = store(stub, generation=2)  # another client changed it
     pod = found["spec"]["template"]["spec"]
     pod["containers"].append({"name": "beside", "image": "beside:1"})

@@ -110,7 +110,7 @@ def test_amqp_config_file_is_unchanged_until_the_restart_begins(before: Json, af
 
 
 @pytest.mark.slow
-def test_amqp_config_and_endpoint_follow_the_applied_template_while_a_restart_is_pending(kube: api.Kube) -> None:
+def test_amqp_config_and_endpoint_stay_unchanged_while_a_restart_awaits_approval(kube: api.Kube) -> None:
     kube.objects[api.CLUSTER]["spec"] = {"amqp": ON}
     api.settle(kube)
     kube.objects[api.CLUSTER]["spec"] = {"amqp": {**ON, "virtualHost": "shop"}, "restarts": {"policy": "Approval"}}
@@ -143,7 +143,7 @@ def degraded(seen: ObservedCluster) -> str:
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_image_without_amqp_is_reported_with_a_remedy(version: str) -> None:
+def test_image_too_old_for_amqp_sets_the_degraded_condition_with_upgrade_advice(version: str) -> None:
     assert degraded(observe(wanted(amqp=ON, image="sybline:old"), version)) == (
         "MembersTooOld: spec.amqp needs Sybline 0.3.0 or newer, but the image sybline:old is older and serves no AMQP: "
         "set a newer spec.image, or remove spec.amqp"

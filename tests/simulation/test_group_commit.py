@@ -94,7 +94,7 @@ def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:
 
 
 @pytest.mark.parametrize("callers", [1, 2, CALLERS])
-def test_busy_leader_flushes_once_the_expected_number_of_proposals_has_arrived(callers: int) -> None:
+def test_busy_leader_flushes_once_as_many_proposals_have_arrived_as_it_just_answered(callers: int) -> None:
     _, node = stage_after_callers(callers)
     last = node.journal.last
     for _ in range(callers - 1):
@@ -104,7 +104,7 @@ def test_busy_leader_flushes_once_the_expected_number_of_proposals_has_arrived(c
     assert (node.journal.last, node.is_lingering) == (last + callers, False)
 
 
-def test_busy_leader_flushes_after_the_linger_time_if_expected_proposals_do_not_arrive() -> None:
+def test_busy_leader_flushes_a_partial_batch_after_the_linger_time() -> None:
     stage, node = stage_after_callers()
     last = node.journal.last
     propose(node)

@@ -59,7 +59,7 @@ async def test_user_without_a_role_is_denied_whether_or_not_the_object_exists(
     assert info.value.details() == f"does not have permission to perform action {method}{on}"
 
 
-async def test_a_denial_names_the_queue_whether_or_not_it_exists(api: Api, client: Client) -> None:
+async def test_permission_denied_error_names_the_queue_whether_or_not_it_exists(api: Api, client: Client) -> None:
     await client.create_queue("present")
     await api.add_user("ann")
     async with api.client("ann") as ann:
@@ -120,7 +120,7 @@ async def test_password_guessing_through_create_user_is_throttled(api: Api, clie
 
 
 @pytest.mark.parametrize("by_itself", [True, False])
-async def test_user_name_conflict_is_rechecked_after_hashing(
+async def test_create_user_rechecks_for_a_duplicate_name_after_hashing_the_password(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, by_itself: bool
 ) -> None:
     """The name is taken by an earlier attempt of the caller, or by another caller with the same password."""

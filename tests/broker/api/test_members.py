@@ -264,7 +264,7 @@ def test_every_reason_of_the_safe_to_stop_check_has_a_protobuf_enum_value() -> N
 
 
 # --- changing ---
-async def test_member_is_added_with_the_id_that_it_reports(api: Api, call: Call) -> None:
+async def test_add_member_adds_a_learner_with_the_id_reported_by_the_joining_node(api: Api, call: Call) -> None:
     answer = await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     assert api.log.changes == [(AddLearner(JOINER, "nine", NEW), False)]
     assert (answer.id, answer.configuration.version) == (JOINER, 5)
@@ -338,7 +338,7 @@ CODES = {
 
 
 @pytest.mark.parametrize("reason", ChangeReason)
-async def test_a_rejected_change_reports_why_in_code_text_and_details(
+async def test_rejected_membership_change_reports_its_reason_in_the_status_code_message_and_error_details(
     api: Api, call: Call, reason: ChangeReason
 ) -> None:
     api.log.change_error = ChangeRejected(reason, "because of the moon")
@@ -383,7 +383,9 @@ async def test_membership_change_retried_after_a_lost_reply_is_not_applied_twice
 
 # --- leadership ---
 @pytest.mark.parametrize("target", [0, 3])
-async def test_leadership_transfers_to_the_named_or_the_best_voter(api: Api, call: Call, target: int) -> None:
+async def test_leadership_transfer_passes_on_its_optional_target_and_returns_the_new_leader(
+    api: Api, call: Call, target: int
+) -> None:
     answer = await call("TransferLeadership", pb.TransferLeadershipRequest(target=target))
     assert answer.leader == (target or 2)
     assert api.log.transfers == [target or None]

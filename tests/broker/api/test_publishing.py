@@ -32,7 +32,7 @@ async def queue(client: Client) -> str:
     return "q"
 
 
-async def test_publish_proposes_one_command_with_the_body(api: Api, client: Client, queue: str) -> None:
+async def test_publish_proposes_one_raft_command_that_contains_the_body(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"abc")
     [command] = published(api)
     assert (command.routing_keys, command.runs, command.bodies, command.batch) == (
@@ -43,7 +43,9 @@ async def test_publish_proposes_one_command_with_the_body(api: Api, client: Clie
     )
 
 
-async def test_batch_publish_proposes_one_command(api: Api, client: Client, queue: str) -> None:
+async def test_batch_publish_proposes_one_raft_command_for_all_its_messages(
+    api: Api, client: Client, queue: str
+) -> None:
     await client.publish_batch([(queue, b"x" * 1024)] * 256)
     [command] = published(api)
     assert (command.runs, command.batch) == ((EnqueueRun(0, 256, 1024),), True)
@@ -85,7 +87,7 @@ async def test_permission_is_checked_before_existence_and_denies_the_whole_batch
     assert published(api) == []
 
 
-async def test_batch_exceeding_the_run_length_encoding_limit_is_rejected_before_replication(
+async def test_batch_with_too_many_body_size_changes_between_messages_is_rejected_before_replication(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)
@@ -100,7 +102,7 @@ async def test_batch_exceeding_the_run_length_encoding_limit_is_rejected_before_
     await client.publish_batch(mixed[:2])
 
 
-async def test_other_calls_continue_while_a_large_batch_is_read(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_parsing_a_large_batch_yields_to_the_event_loop(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """The last message is malformed. Parsing happens before the permission check."""
     monkeypatch.setattr(limits, "MESSAGES_READ_AT_ONCE", 2)
     messages = [mq_pb2.MessageInfo(routingKey="q", data=b"a")] * 8 + [mq_pb2.MessageInfo()]

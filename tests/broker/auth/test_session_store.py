@@ -414,7 +414,9 @@ def cluster_options(address: tuple[str, int]) -> StoreOptions:
     return StoreOptions("cluster", (address,), "r", username="sybline", password="secret")
 
 
-async def test_a_redis_cluster_is_found_again_after_all_its_nodes_moved(tmp_path: Path) -> None:
+async def test_store_reconnects_through_the_seed_address_after_all_redis_cluster_nodes_change_address(
+    tmp_path: Path,
+) -> None:
     old, new = cluster_node(tmp_path / "old"), cluster_node(tmp_path / "new")
     with running(old, new):
         for node in (old, new):
@@ -428,7 +430,7 @@ async def test_a_redis_cluster_is_found_again_after_all_its_nodes_moved(tmp_path
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_the_documented_permissions_allow_a_write_to_a_slot_that_is_migrating(tmp_path: Path) -> None:
+async def test_documented_redis_acl_allows_a_write_to_a_migrating_hash_slot(tmp_path: Path) -> None:
     source, target = cluster_node(tmp_path / "source"), cluster_node(tmp_path / "target")
     with running(source, target):
         slot = await command(source, "cluster", "keyslot", f"r:session:{TOKEN.hex()}")

@@ -58,7 +58,7 @@ def test_truncated_listing_and_corrupted_upload_are_retried(server: FaultyS3) ->
     assert server.objects == {"orders/chunks/one": DATA}
 
 
-def test_manifest_that_cannot_be_downloaded_does_not_hide_others(server: FaultyS3) -> None:
+def test_all_backups_are_listed_even_if_one_manifest_cannot_be_downloaded(server: FaultyS3) -> None:
     repository = Repository(connect(server, period_s=0.01))
     for index in (1, 2):
         repository.save(Manifest(0, "orders", "a" * 16, 1, index, 1, 3, (), ()))

@@ -55,7 +55,7 @@ def test_rest_docs_list_each_resource_path_route_with_its_rpc() -> None:
 
 
 @pytest.mark.slow
-async def test_each_documented_command_calls_its_documented_methods(
+async def test_each_cli_command_calls_the_rpcs_listed_for_it_in_the_api_reference(
     api: Api, typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

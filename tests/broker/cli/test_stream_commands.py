@@ -50,7 +50,7 @@ async def test_named_reader_resumes_at_its_offset_and_can_be_listed_reset_and_de
     assert await typed("readers list s") == (0, "no named readers")
 
 
-async def test_running_reader_follows_a_reset_and_stops_when_its_permission_is_revoked(
+async def test_running_stream_reader_obeys_an_offset_reset_and_stops_when_its_permission_is_revoked(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     await api.add_user("ann")
@@ -130,7 +130,7 @@ async def test_unread_messages_deleted_by_retention_are_reported_as_missed_to_th
     assert (await ask(api.address, "Messaging.FetchMessages", request)).missed == 2
 
 
-async def test_replay_copies_a_stream_range_once_and_stops_at_a_full_queue(
+async def test_replay_copies_stream_messages_to_a_queue_without_duplicates_and_stops_when_it_is_full(
     broker: sybline.Broker, typed: Typed
 ) -> None:
     await broker.create_queue("q", max_messages=2)
@@ -147,7 +147,9 @@ async def test_replay_copies_a_stream_range_once_and_stops_at_a_full_queue(
     assert [(each.body, each.headers["h"], each.priority) for each in got] == [(b"b", "v", 2), (b"a", "v", 2)]
 
 
-async def test_a_stream_is_shown_browsed_and_exported(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+async def test_stream_queue_supports_show_peek_and_definitions_export_but_not_purge_or_a_type_change(
+    broker: sybline.Broker, typed: Typed, tmp_path: Path
+) -> None:
     assert "0 to 2" in (await typed("queues show s"))[1]
     assert [line.split()[0] for line in (await typed("queues peek s --from 25s"))[1].splitlines()] == [
         "OFFSET",

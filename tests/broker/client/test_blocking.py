@@ -90,7 +90,7 @@ def test_ctrl_c_at_any_line_leaks_no_coroutine_or_thread(
     pytest.fail("the call did not end")
 
 
-def test_closing_the_broker_wakes_a_waiting_thread() -> None:
+def test_closing_the_client_raises_closed_in_a_thread_blocked_on_a_call() -> None:
     with ThreadPoolExecutor(1) as threads, sybline.testing.broker().blocking() as broker:
         waiting = threads.submit(broker._loop.run, asyncio.sleep, 3600)
         broker.close()

@@ -101,7 +101,7 @@ async def test_users_need_no_permission_for_reply_queues(api: Api, broker: sybli
         await request.reply(b"to a queue that is gone")
 
 
-async def test_closing_the_broker_fails_its_waiting_requests(api: Api, service: sybline.Consumer) -> None:
+async def test_closing_the_client_fails_requests_that_await_a_reply(api: Api, service: sybline.Consumer) -> None:
     async with connect(api) as client:
         asking = asyncio.create_task(client.request("q", b"x"))
         await anext(service)

@@ -47,7 +47,7 @@ async def test_unary_and_streaming_rpcs_use_the_clients_virtual_host(
     assert (await broker.queue_info("q")).ready == 1
 
 
-async def test_blocking_broker_takes_its_virtual_host_from_the_url_path(api: Api, broker: sybline.Broker) -> None:
+async def test_blocking_client_takes_its_virtual_host_from_the_url_path(api: Api, broker: sybline.Broker) -> None:
     def program() -> int:
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}/{quote(VHOST, safe='')}"
         with sybline.connect(url).blocking() as tenant:

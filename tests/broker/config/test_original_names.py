@@ -69,7 +69,9 @@ def test_cases_in_this_file_cover_every_legacy_variable() -> None:
 
 
 @pytest.mark.parametrize(("name", "key"), ALIASES)
-def test_supported_legacy_variable_sets_its_key(name: str, key: str, tmp_path: Path) -> None:
+def test_supported_legacy_environment_variable_sets_the_corresponding_setting(
+    name: str, key: str, tmp_path: Path
+) -> None:
     value, shown = (text.replace("FILE", str(tmp_path / "file")) for text in KEPT[name])
     (tmp_path / "file").write_text("content")
     environment = {**ENOUGH, name: value}

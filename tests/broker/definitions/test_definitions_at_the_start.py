@@ -68,7 +68,7 @@ def test_digest_is_of_the_content_read_even_if_the_file_changes_during_loading(
     assert loaded.sha256 == hashlib.sha256(GOOD.encode()).hexdigest()
 
 
-def test_config_check_validates_the_file_like_startup(
+def test_config_check_accepts_a_valid_definitions_file_and_exits_2_for_an_invalid_one(
     file: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYBLINE_DEVELOPMENT", "true")

@@ -56,7 +56,7 @@ async def test_lease_renewal_is_split_into_bounded_commands_that_renew_each_unac
     assert 1 < min(calls.values()) <= max(calls.values()) <= MOST
 
 
-async def test_state_version_3_renews_all_leases_of_a_consumer_in_one_command() -> None:
+async def test_lease_renewal_is_not_split_into_several_commands_at_state_version_3() -> None:
     scene = Scene(version=3)
     await holding(scene, 25)
     scene.kinds()

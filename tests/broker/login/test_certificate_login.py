@@ -87,7 +87,7 @@ async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
             assert await logs_in(pair) == {False}
 
 
-async def test_certificate_session_ends_when_the_certificate_expires_or_the_user_is_disabled(
+async def test_certificate_session_is_capped_at_the_certificate_expiry_and_ends_when_the_user_is_disabled(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority, life_s = Authority(), 900  # That is less than the duration of a session.

@@ -69,7 +69,7 @@ def test_majorities_before_and_after_any_membership_change_overlap(changes: list
         before = after
 
 
-def test_each_change_produces_the_expected_configuration() -> None:
+def test_add_promote_update_address_and_remove_each_update_the_raft_configuration() -> None:
     first = first_configuration(MemberInfo(m, f"m{m}", f"h{m}:1", voter=True) for m in (2, 1))
     assert (first.version, first.ids, first.voters) == (0, (1, 2), {1, 2})
     grown = apply_change(first, AddLearner(70_000, "new", "h9:1"))

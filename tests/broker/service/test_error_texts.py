@@ -61,7 +61,7 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
 
 @pytest.mark.slow
 @given(names)
-def test_error_metadata_is_sanitized_like_the_text(name: str) -> None:
+def test_error_metadata_values_are_short_single_lines_without_phrases_that_legacy_clients_parse(name: str) -> None:
     error = call_error("NOT_FOUND", "nothing", reason="R", metadata={"name": name, "count": 3})
     assert_is_a_text(error.metadata["name"])
     assert error.metadata["count"] == "3"

@@ -112,7 +112,7 @@ def test_lowering_a_retention_again_restarts_the_grace_period() -> None:
         assert positions(log.machine) == kept
 
 
-def test_after_an_upgrade_header_bytes_trigger_retention_only_once_the_vhost_is_full() -> None:
+def test_stream_over_retention_bytes_only_as_an_upgrade_counts_headers_is_not_trimmed_until_the_vhost_is_full() -> None:
     log, headers = Replicas(version=5), header_set({"h": "x" * 100})
     log.apply(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=10 * len(headers)), max_share=50))
     log.apply(stream_declaration(log.root, "s", retention_bytes=2 * len(headers)))

@@ -98,7 +98,7 @@ def test_missing_files_are_made_with_the_existing_ca(tmp_path: Path) -> None:
     [({"hosts": ("127.0.0.1", "localhost")}, 0), ({}, 340), ({}, 400)],
     ids=["other names", "ends soon", "ended"],
 )
-def test_outdated_certificate_is_renewed_with_the_same_key(
+def test_certificate_is_reissued_with_the_same_key_if_it_is_expiring_or_expired_or_its_hosts_changed(
     tmp_path: Path, wanted: dict[str, tuple[str, ...]], days_later: int
 ) -> None:
     issue(plan(tmp_path))
@@ -119,7 +119,7 @@ def test_expiring_ca_is_renewed_with_the_same_key_so_old_certificates_stay_valid
     load(tmp_path / "member-1")
 
 
-def test_a_ca_whose_key_is_kept_elsewhere_is_not_replaced_without_force(tmp_path: Path) -> None:
+def test_ca_with_a_missing_key_file_is_not_replaced_without_force(tmp_path: Path) -> None:
     issue(plan(tmp_path))
     (tmp_path / "ca-key.pem").unlink()
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
@@ -147,7 +147,9 @@ def test_invalid_ca_key_file_is_reported_and_not_overwritten(
     assert (tmp_path / "ca-key.pem").read_text() == "something else"
 
 
-def test_the_command_reports_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_tls_init_prints_the_files_it_wrote_and_the_number_it_kept(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     directory = tmp_path / "certificates"
     arguments = ["tls", "init", str(directory), "--members=1", "--cluster-id=orders"]
     assert main([*arguments, "--hosts=127.0.0.1,broker.test"]) == 0

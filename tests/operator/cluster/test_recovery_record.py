@@ -59,7 +59,7 @@ def test_invalid_recovery_record_is_reported_and_blocks_the_recovery(data: dict[
     assert recovery.next_step(request_of(world), observed) is None
 
 
-def test_quorum_loss_duration_is_read_from_the_condition() -> None:
+def test_quorum_loss_duration_is_the_time_since_the_quorum_healthy_condition_became_false() -> None:
     condition = {"type": "QuorumHealthy", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     assert seen_in(None, {"conditions": [condition]}).without_quorum_s == 300.0
     assert seen_in(None, {"conditions": [{**condition, "status": "True"}]}).without_quorum_s == 0.0

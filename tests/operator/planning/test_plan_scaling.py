@@ -151,7 +151,7 @@ def test_scale_down_completes_if_the_pvcs_of_the_members_to_remove_are_already_t
     settle(world, Goal(1, "a"))
 
 
-def test_pod_not_yet_created_is_not_reported_as_rejected() -> None:
+def test_missing_pod_is_reported_as_unable_to_start_only_once_the_statefulset_generation_is_observed() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.replicas = 5
@@ -222,7 +222,7 @@ def test_scale_down_removes_failed_members_before_healthy_members(before: int, a
     assert [member.name for member in world.members] == [NAMES.pod(at) for at in range(after)]
 
 
-def test_blocked_removal_names_the_unhealthy_members() -> None:
+def test_unsafe_scale_down_is_refused_and_the_message_names_the_unhealthy_members() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.unreachable = {0}

@@ -105,7 +105,7 @@ def test_operator_does_not_fall_back_to_plaintext_before_a_certificate_is_instal
     assert upkeep.new_admin(["127.0.0.1:2221"], Credentials("sybline", "secret")) is None
 
 
-def test_pem_copied_by_an_earlier_operator_is_normalized(kube: Kube) -> None:
+def test_reconcile_strips_a_byte_order_mark_from_the_certificate_in_the_tls_secret(kube: Kube) -> None:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     path = f"/api/v1/namespaces/{NAMES.namespace}/secrets/{NAMES.tls_secret}"

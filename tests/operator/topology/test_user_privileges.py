@@ -48,7 +48,9 @@ async def test_privilege_escalation_is_reverted_and_reported(world: World, case:
 
 
 @pytest.mark.parametrize("case", ["seen", "unseen", "recreated", "failing rival", "namespace forbidden"])
-async def test_user_is_deleted_despite_manual_changes(world: World, case: str) -> None:
+async def test_deleting_the_user_resource_deletes_the_broker_user_even_after_manual_changes(
+    world: World, case: str
+) -> None:
     path = world.user("app")
     await world.settle()
     if case == "recreated":
@@ -107,7 +109,7 @@ async def test_operators_own_user_keeps_the_root_role_when_its_resource_is_delet
     assert ("ROOT" in (await find(world)).roles, world.events()) == (True, ["DeletionFailed"])
 
 
-async def test_tags_follow_the_spec(world: World) -> None:
+async def test_broker_user_tags_are_added_and_removed_to_match_spec_tags(world: World) -> None:
     for spec in ({"tags": ["monitoring"]}, {}):
         world.put("SyblineUser", "app", {"username": USER, "onDelete": "Delete", **spec}, KEY[0])
         await world.settle()
@@ -170,7 +172,7 @@ async def test_manual_rabbitmq_permissions_count_as_drift(world: World, vhost: s
     ("vhost", "tags", "reason"),
     [("", (), "Applied"), ("billing", (), "Conflict"), ("", ("administrator",), "Conflict")],
 )
-async def test_adopting_an_imported_user_grants_a_tenant_no_extra_permissions(
+async def test_tenant_cannot_adopt_an_existing_user_with_the_administrator_tag_or_access_to_another_vhost(
     world: World, vhost: str, tags: tuple[str, ...], reason: str
 ) -> None:
     await world.call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="billing"))

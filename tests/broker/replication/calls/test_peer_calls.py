@@ -233,7 +233,7 @@ def test_malformed_append_entries_frames_never_reach_the_raft_node(bench: Bench)
     assert bench.node.received == []
 
 
-def test_raft_messages_reach_the_node_and_schedule_processing(bench: Bench) -> None:
+def test_raft_message_is_passed_to_the_node_and_wakes_the_raft_loop(bench: Bench) -> None:
     bench.frame(TimeoutNow(4), peer=3)
     assert bench.node.received == [(3, TimeoutNow(4))]
     assert bench.wakes == 1
@@ -357,7 +357,7 @@ def test_caller_is_notified_that_the_leaders_disk_is_full(bench: Bench, leader: 
     assert answer.outcome.member == leader
 
 
-def test_rejection_reasons_are_compatible_across_versions(bench: Bench) -> None:
+def test_proposal_rejection_reason_unknown_to_the_receiver_is_read_as_overloaded(bench: Bench) -> None:
     _, body = encode(ProposeRejected(ORIGIN, 1, ProposalRejection.DISK_FULL))
     assert struct.unpack("<QQ?", body) == (ORIGIN, 1, True), "an older one reads overload"
     bench.lead(PEER)
@@ -412,7 +412,7 @@ def test_slow_leader_causes_backpressure_instead_of_a_disconnect(bench: Bench) -
 
 
 # --- reads ---
-def test_leader_handles_its_own_reads_and_queries_locally(bench: Bench) -> None:
+def test_leader_answers_its_own_read_index_requests_and_piggybacked_queries_locally(bench: Bench) -> None:
     bench.lead(MEMBER)
     plain, noted = bench.read(), bench.read(b"me")
     for done in bench.node.reads:
@@ -420,7 +420,7 @@ def test_leader_handles_its_own_reads_and_queries_locally(bench: Bench) -> None:
     assert (plain.outcome, noted.outcome) == (b"", b"to me")
 
 
-def test_peer_read_is_answered_after_quorum_confirmation(bench: Bench) -> None:
+def test_follower_read_index_request_is_answered_only_after_the_leaders_quorum_check(bench: Bench) -> None:
     bench.frame(ReadIndexRequest(7, b"you"))
     bench.frame(ReadIndexRequest(8, b""))
     bench.frame(ReadIndexRequest(9, b"not confirmed"))

@@ -278,7 +278,7 @@ async def test_unauthenticated_peers_cannot_flood_the_log(
     assert [line["left_out"] for line in lines] == [0] * most + [3 * most]
 
 
-async def test_unauthenticated_peers_cannot_suppress_rejection_logs(
+async def test_rejection_by_a_member_is_logged_even_after_unauthenticated_peers_exhaust_the_log_rate_limit(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     why = Rejection(RejectionKind.LOST_DISK, "your disk is empty")

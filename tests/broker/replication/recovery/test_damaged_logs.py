@@ -29,7 +29,7 @@ def damaged(*lost: tuple[int, ...], voters: int = 3) -> tuple[SimulatedDisk, Sur
     return disk, compare_survivors(survivors)
 
 
-def test_members_that_can_repair_each_other_need_no_recovery() -> None:
+def test_forced_recovery_is_not_needed_if_each_damaged_entry_is_intact_on_another_member() -> None:
     assert damaged((3,), (4,), (10,))[1].can_start_without_recovery
     assert damaged((3,), (4,))[1].can_start_without_recovery
 

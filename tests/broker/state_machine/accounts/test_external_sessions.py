@@ -102,7 +102,9 @@ def test_ending_all_sessions_includes_external_ones(replicas: Replicas) -> None:
     assert [is_admitted(replicas, each) for each in (own, other, replicas.root)] == [True, False, False]
 
 
-def test_session_with_leases_can_be_ended_individually(replicas: Replicas) -> None:
+def test_ending_one_external_session_requeues_its_messages_and_keeps_the_users_other_session(
+    replicas: Replicas,
+) -> None:
     one, other = external_caller(replicas), external_caller(replicas)
     replicas.publish("q", 2)
     for caller in (one, other):
@@ -144,7 +146,7 @@ def test_logout_is_rejected_when_the_revocation_table_is_full(
     assert reason_of(replicas.apply(CloseSession(second))) is Reason.LIMIT
 
 
-def test_logouts_of_one_user_leave_revocation_capacity_for_others(
+def test_user_can_still_log_out_after_another_user_has_filled_the_revocation_table(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 8)

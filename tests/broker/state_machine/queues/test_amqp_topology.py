@@ -184,7 +184,7 @@ def test_redeclaration_with_another_internal_flag_is_a_conflict(replicas: Replic
 
 
 # --- queues ---
-def test_each_dead_letter_history_entry_keeps_its_original_route(replicas: Replicas) -> None:
+def test_each_dead_letter_history_entry_keeps_its_own_exchange_and_routing_key(replicas: Replicas) -> None:
     root = replicas.root
     apply_all(replicas, DeclareExchange(root, "retry", "direct", is_internal=True))
     declare(replicas, "work", dead_letter_exchange="retry")

@@ -196,7 +196,7 @@ def test_drop_oldest_defers_part_of_a_large_overflow_and_keeps_those_messages_if
 
 
 @pytest.mark.parametrize("option", ["auto_delete", "exclusive"])
-def test_a_temporary_queue_moves_its_dead_letters_before_it_is_deleted(replicas, option):
+def test_auto_delete_or_exclusive_queue_finishes_dead_lettering_before_it_is_deleted(replicas, option):
     declare(replicas, "dead")
     declare(replicas, "q", overflow="skip", dead_letter_routing_key="dead", **{option: True})
     ids, root = replicas.publish("q", 30), replicas.root

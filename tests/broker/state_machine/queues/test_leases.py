@@ -184,7 +184,7 @@ def test_number_of_messages_withheld_from_the_consumer_that_nacked_them_is_limit
     assert replicas.fetch(replicas.root, "q") == sent[2:]
 
 
-def test_sole_session_gets_its_nacked_message_back_immediately(replicas: Replicas) -> None:
+def test_nacked_message_returns_to_the_same_consumer_immediately_if_no_other_is_polling(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.give_back(replicas.root, "q", sent)

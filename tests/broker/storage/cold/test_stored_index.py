@@ -27,7 +27,7 @@ def written() -> tuple[SimulatedDisk, ColdFile]:
     return disk, cold
 
 
-def test_index_lookups_use_little_memory() -> None:
+def test_loaded_index_uses_under_one_byte_of_memory_per_entry_and_lookups_stay_correct() -> None:
     disk, cold = written()
     tracemalloc.start()
     loaded = load_sidecar(disk, PATH, OWNER, NAME, seed=7, size=SIZE)
@@ -42,7 +42,7 @@ def test_index_lookups_use_little_memory() -> None:
         assert (file.next_index, file.position_of(6_007), file.position_of(6_010)) == (6_008, 1_999, None)
 
 
-def test_index_damaged_after_opening_is_not_trusted() -> None:
+def test_lookup_raises_a_checksum_error_if_the_index_file_is_corrupted_after_opening() -> None:
     disk, cold = written()
     disk.poke(cold.sidecar_path, bytes(cold.sidecar_bytes))
     with pytest.raises(CorruptData, match="the index file fails its checksum"):
