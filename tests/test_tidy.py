@@ -90,7 +90,7 @@ def test_every_cited_adr_exists() -> None:
 
 
 @pytest.mark.slow
-def test_every_cited_rule_is_documented() -> None:
+def test_every_referenced_rule_id_and_wire_contract_section_exists_in_the_docs() -> None:
     rules = (ROOT / "docs/internals/rules.md").read_text(encoding="utf-8")
     wire = (ROOT / "docs/internals/wire.md").read_text(encoding="utf-8")
     missing = {
@@ -108,7 +108,7 @@ def test_every_cited_rule_is_documented() -> None:
 
 
 @pytest.mark.slow
-def test_no_undocumented_rule_codes_are_cited() -> None:
+def test_code_and_docs_cite_no_requirement_ids_in_a_format_other_than_that_of_rules_md() -> None:
     """Rules are cited as in C-8 (docs/internals/rules.md). Numbers of other lists mean nothing to a reader."""
     number = re.compile(r"\bREG-[A-Z]|[(,] ?[A-Z]\d{1,2}[a-z]?(?=[,;)])")
     found = [

@@ -27,7 +27,7 @@ def read(ledger, deliveries, **fields):
         ("1b", "of 0"),
     ],
 )
-def test_checker_detects_offset_gaps_and_readers_that_disagree(deliveries, text):
+def test_checker_detects_offset_gaps_duplicates_and_different_messages_at_one_offset(deliveries, text):
     ledger = StreamLedger("s")
     read(ledger, "0a 1b", start=0)
     with pytest.raises(Finding, match=text):

@@ -180,7 +180,7 @@ def test_move_keeps_an_expiring_source_quorum_queue_alive_without_holding_its_me
         assert (queue.report().left, source.bodies("waiting")) == (3, numbered(3))
 
 
-async def test_follow_mode_retries_an_initially_refused_connection(source: Side, target: Side) -> None:
+async def test_move_with_the_follow_flag_retries_an_initially_refused_connection(source: Side, target: Side) -> None:
     source.fill("refused", numbered(3))
     target.fill("refused")
     source.put("vhost-limits/%2F/max-connections", {"value": 0})
@@ -211,7 +211,9 @@ async def test_move_transfers_messages_and_dead_letters_published_by_the_python_
 
 
 @pytest.mark.parametrize(("number", "duplicates_max"), [(signal.SIGTERM, 0), (signal.SIGKILL, 256)])
-async def test_a_stopped_move_resumes(source: Side, target: Side, number: signal.Signals, duplicates_max: int) -> None:
+async def test_queue_move_resumes_without_message_loss_after_sigterm_or_sigkill(
+    source: Side, target: Side, number: signal.Signals, duplicates_max: int
+) -> None:
     name, bodies = number.name, numbered(3_000)
     source.fill(name, bodies)
     target.fill(name)

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 POLICY = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/orders"
 
 
-def test_statefulset_drift_is_repaired_once(kube: Kube) -> None:
+def test_statefulset_drift_is_reverted_without_a_reconcile_loop(kube: Kube) -> None:
     settle(kube)
     intended = kube.objects[WORKLOAD]["spec"]
     changed = copy.deepcopy(kube.objects[WORKLOAD])
@@ -43,7 +43,7 @@ def test_disruption_budget_covers_the_member_pods_and_allows_no_eviction_before_
     assert budget["minAvailable"] == 3
 
 
-def test_deferred_operation_is_shown_in_the_progressing_condition_and_emits_no_event(
+def test_planned_but_unexecuted_reconcile_step_sets_the_progressing_condition_and_emits_no_event(
     kube: Kube, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda *_: "")

@@ -49,7 +49,7 @@ def test_an_unchanged_status_is_written_once_a_minute(kube: Kube) -> None:
         {"state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": {"terminated": KILLED}},
     ],
 )
-def test_pod_problem_reports_an_oom_kill(container: Json) -> None:
+def test_oom_kill_is_reported_for_a_terminated_or_crash_looping_container(container: Json) -> None:
     assert "OOMKilled (out of memory)" in seen_with(container).pods[0].trouble
 
 
@@ -95,7 +95,7 @@ def test_default_resource_requests_that_conflict_with_a_limit_range_are_omitted(
 
 
 @pytest.mark.slow
-def test_a_rejected_pod_is_explained_by_the_event_of_the_stateful_set(kube: Kube) -> None:
+def test_degraded_condition_quotes_the_failed_create_event_of_the_statefulset(kube: Kube) -> None:
     settle(kube)
     kube.objects[WORKLOAD]["status"] = {"observedGeneration": kube.objects[WORKLOAD]["metadata"]["generation"]}
     message = "create Pod orders-0 in StatefulSet orders failed error: exceeded quota: few"

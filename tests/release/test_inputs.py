@@ -20,7 +20,7 @@ def test_a_registry_is_a_host_with_an_optional_port_and_path(address: str) -> No
 @pytest.mark.parametrize(
     "address", ["", "team", "team/sybline", "oci://registry.example", "registry.example/", "registry.example/Team"]
 )
-def test_invalid_registry_is_rejected_with_the_expected_format(address: str) -> None:
+def test_invalid_registry_address_error_shows_the_required_format(address: str) -> None:
     with pytest.raises(ReleaseError, match=r"must be HOST\[:PORT\]\[/PATH\]"):
         Registry(address)
 

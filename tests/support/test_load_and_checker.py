@@ -40,7 +40,7 @@ def has_nacked(load: Load) -> bool:
     return any(answer.kind == RETURN for answer in load.history.answers)
 
 
-async def test_correct_broker_has_no_findings() -> None:
+async def test_checker_reports_no_violations_for_a_correct_broker() -> None:
     report = await run_load("")
     assert report.is_clean, str(report)
     assert report.counts["redeliveries"] > 0

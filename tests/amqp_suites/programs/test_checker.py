@@ -39,13 +39,13 @@ def program(fault: str, *, at_leader: bool = False) -> Program:
     return Program(lambda _: [[sys.executable, "-c", PROGRAM.format(fault=fault)]], at_leader=at_leader)
 
 
-def test_a_run_passes_if_every_confirmed_message_is_consumed(tmp_path: Path) -> None:
+def test_checker_passes_if_every_confirmed_message_is_consumed_even_with_duplicates(tmp_path: Path) -> None:
     broker = Broker()
     assert "1 duplicates" in check(program("events.record('consumed', 3)"), broker, tmp_path / "run")
     assert broker.kills == 1
 
 
-def test_a_run_fails_if_a_confirmed_message_is_lost(tmp_path: Path) -> None:
+def test_checker_fails_if_a_confirmed_message_is_lost(tmp_path: Path) -> None:
     with pytest.raises(ProgramError, match=r"delivery of every .* 1 confirmed but not consumed \(such as 42\)"):
         check(program("lost = [42]"), Broker(), tmp_path / "run", deadline_s=3)
 

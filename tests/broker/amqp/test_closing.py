@@ -74,14 +74,18 @@ async def test_a_close_waits_for_an_ack_that_is_being_retried(
 
 
 @LEVELS
-async def test_a_close_is_not_confirmed_if_the_outcome_of_an_ack_is_unknown(member: Amqp, level: str) -> None:
+async def test_close_gets_error_320_instead_of_close_ok_if_committing_an_ack_times_out(
+    member: Amqp, level: str
+) -> None:
     channel = await holding(member, b"1")
     member.api.log.error = DeadlinePassed("not applied in time")
     channel.send("basic.ack", delivery_tag=1)
     assert ending(await begin_close(channel, level).receive()) == ("connection", 320)
 
 
-async def test_broken_connection_commits_its_publishes_and_counts_a_failed_attempt(member: Amqp) -> None:
+async def test_dropped_connection_commits_its_publishes_and_counts_a_failed_delivery_for_unacked_messages(
+    member: Amqp,
+) -> None:
     channel = await holding(member, b"1", b"poison", arguments=ONE_ATTEMPT)
     await fill(channel, "out")
     channel.send("queue.declare", queue="out", nowait=True)

@@ -36,7 +36,7 @@ async def test_stream_delivery_carries_its_offset_and_its_original_properties(am
 
 
 @pytest.mark.parametrize("arguments", [{}, {OFFSET: "next"}, {OFFSET: 1000}])
-async def test_reader_at_the_tail_gets_new_messages_and_is_cancelled_on_deletion(
+async def test_consumer_at_the_end_of_a_stream_gets_only_new_messages_and_is_cancelled_on_queue_delete(
     amqp: Amqp, arguments: dict[str, Any]
 ) -> None:
     channel = await open_stream(amqp, {})

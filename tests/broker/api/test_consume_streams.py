@@ -52,7 +52,7 @@ async def test_member_asks_for_immediate_commit_index_updates_while_it_has_a_con
     assert not api.log.is_awaited
 
 
-async def test_long_headers_keep_responses_within_the_client_size_limit(client: Client) -> None:
+async def test_consume_responses_stay_under_2_mib_when_messages_have_large_headers(client: Client) -> None:
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
         sets = [pb.Headers(texts={"trace": f"{n}".ljust(60_000)}) for n in range(60)]
         for first in (1, 61):

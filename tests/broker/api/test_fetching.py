@@ -45,7 +45,9 @@ def checkouts(api: Api) -> list[LeaseMessages]:
     return [command for command in api.log.proposed if isinstance(command, LeaseMessages)]
 
 
-async def test_messages_are_fetched_in_order_with_position_based_ids(client: Client, queue: str) -> None:
+async def test_messages_are_fetched_in_order_with_ascending_ids_that_share_a_cluster_prefix(
+    client: Client, queue: str
+) -> None:
     await client.publish(queue, b"a")
     await client.publish_batch([(queue, b"bb"), (queue, b"c")])
     got = await client.fetch(queue)
@@ -201,7 +203,9 @@ async def test_fetch_at_the_leader_records_the_polling_consumer_locally_without_
     assert api.log.notes == []
 
 
-async def test_a_follower_reports_a_poller_to_the_leader_periodically(api: Api, client: Client, queue: str) -> None:
+async def test_follower_reports_a_polling_consumer_to_the_leader_at_most_once_per_interval(
+    api: Api, client: Client, queue: str
+) -> None:
     api.log.is_leader = False
     consumer = api.log.proposed[-1].caller.consumer
     note = encode_poll_note(queue, consumer)
@@ -297,7 +301,7 @@ async def test_response_is_filled_exactly_up_to_the_size_limit(client: Client, q
     assert [body for _, body in await client.fetch(queue)] == [b"x"]
 
 
-async def test_large_messages_are_split_over_responses_within_the_limit(client: Client, queue: str) -> None:
+async def test_fetch_returns_fewer_messages_to_stay_within_the_response_size_limit(client: Client, queue: str) -> None:
     for number in range(6):
         await client.publish(queue, bytes([number]) * 1_000_000)
     seen: list[int] = []

@@ -97,7 +97,7 @@ async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     assert not any(isinstance(command, OpenSession) for command in api.log.proposed)
 
 
-async def test_guessing_is_throttled_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
+async def test_failed_logins_are_throttled_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
     for name in (ADMIN, "nobody"):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
@@ -125,7 +125,7 @@ async def test_retries_with_a_stale_password_do_not_lock_out_the_correct_one(
     await stranger.login(ADMIN, "old")
 
 
-async def test_concurrent_guesses_are_throttled_like_sequential_ones(stranger: Client) -> None:
+async def test_concurrent_wrong_passwords_cannot_exceed_the_failed_login_rate_limit(stranger: Client) -> None:
     guesses = (f"wrong {number}" for number in range(limits.FAILED_LOGINS_PER_MINUTE * 3))
     logins = (stranger.login(ADMIN, guess) for guess in guesses)
     errors = await asyncio.gather(*logins, return_exceptions=True)
@@ -279,7 +279,7 @@ async def test_each_login_creates_a_separate_session(client: Client, other: Clie
 
 
 # --- resume ---
-async def test_login_with_the_previous_token_resumes_its_leases(client: Client) -> None:
+async def test_login_with_the_previous_token_resumes_the_session_and_keeps_its_unacked_messages(client: Client) -> None:
     await client.create_queue("q")
     await client.publish("q", b"a")
     held = await client.fetch("q")

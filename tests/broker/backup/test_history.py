@@ -44,7 +44,7 @@ def test_backup_of_a_restored_cluster_is_newer_than_those_of_its_source_cluster_
         backup(B, 99, 1, term=2),  # a drill under release 0.3.0
     ],
 )
-def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: ListedBackup) -> None:
+def test_latest_backup_lookup_fails_and_lists_the_candidates_if_cluster_histories_diverged(other: ListedBackup) -> None:
     production = backup(A, 20, 5)
     with pytest.raises(BackupError, match="2 separate cluster histories") as raised:
         latest(production, other)
@@ -52,7 +52,7 @@ def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: Liste
     assert choose_backup([production, other], production.id, "the store") == production.manifest
 
 
-def test_cluster_restored_by_release_0_3_continues_the_backup_history() -> None:
+def test_backup_of_a_cluster_restored_by_release_0_3_is_chosen_as_latest_over_its_source() -> None:
     successor = backup(B, 30, 6, term=2)
     assert latest(backup(A, 20, 5), successor) == successor.manifest
 

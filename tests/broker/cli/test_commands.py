@@ -48,7 +48,7 @@ def test_version_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert out.count("\n") == 1
 
 
-def test_python_m_sybline_is_the_same_command() -> None:
+def test_cli_can_be_run_as_a_python_module() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sybline", "version"], capture_output=True, text=True, timeout=HANG_S, check=True
     )
@@ -132,7 +132,9 @@ def test_config_check_prints_effective_values_and_sources_without_secrets(
     assert "sybline: warning: TLS is off" in shown.err
 
 
-def test_config_check_validates_certificates_like_startup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_config_check_fails_for_missing_tls_files_and_passes_with_valid_ones(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     settings = "member: {id: 1, bootstrap: true}\nadmin: {password: hunter2}\n"
     path = write(tmp_path, f"{settings}tls: {{enabled: true, directory: {tmp_path}/tls}}\n")
     assert main(["config", "check", "--config", path]) == 2

@@ -111,7 +111,7 @@ def lose_leader(api: Api) -> None:
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
 
 
-async def test_local_view_works_without_a_leader(
+async def test_listing_members_without_a_leader_works_only_with_the_own_view_flag(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.client.retries.PAUSE_S", (60.0, 60.0))  # so there is no time for another login
@@ -276,7 +276,7 @@ async def test_add_stops_waiting_if_the_learner_is_removed(api: Api, run: Run) -
 
 
 # --- other changes ---
-async def test_changes_send_the_current_configuration_version(
+async def test_member_update_and_remove_succeed_without_expected_version_and_print_the_new_version(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert await run("update", "3", "host-3:2222") == 0
@@ -287,7 +287,7 @@ async def test_changes_send_the_current_configuration_version(
     ]
 
 
-async def test_expected_version_option_is_sent_unchanged(api: Api, run: Run) -> None:
+async def test_member_removal_is_aborted_unless_expected_version_matches(api: Api, run: Run) -> None:
     with pytest.raises(CallFailed, match="ABORTED, VERSION"):
         await run("remove", "3", "--expected-version", "3")
     assert await run("remove", "3", "--expected-version", "4") == 0

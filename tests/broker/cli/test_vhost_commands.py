@@ -45,7 +45,7 @@ async def test_vhost_max_share_option_is_shown_and_exported_until_unset(typed: T
     assert (await succeeds(typed, "vhosts update shop --no-max-share"))[1] == "shop 0 0 B 0 eu"
 
 
-async def test_deleting_a_virtual_host_reports_what_is_lost(typed: Typed) -> None:
+async def test_vhost_delete_shows_queue_count_and_size_and_requires_confirmation(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, "publish --create q hello --vhost shop")
     status, said = await typed("vhosts delete shop")
@@ -176,7 +176,7 @@ async def test_unknown_policy_key_is_named_in_the_error(typed: Typed) -> None:
     assert (status, "'max-lenght' is not supported" in said) == (1, True)
 
 
-async def test_a_trace_matches_headers_by_value_and_type(typed: Typed) -> None:
+async def test_route_trace_through_a_headers_exchange_matches_by_value_and_type(typed: Typed) -> None:
     await succeeds(typed, "queues create q")
     await succeeds(typed, "exchanges create reports --kind headers")
     await succeeds(typed, "exchanges bind reports --queue q --argument format=pdf --argument pages:=5")
@@ -187,7 +187,7 @@ async def test_a_trace_matches_headers_by_value_and_type(typed: Typed) -> None:
     assert await typed(f"{trace} format=csv") == (2, "sybline: format is given twice")
 
 
-async def test_a_consistent_hash_exchange_shows_what_it_hashes(typed: Typed) -> None:
+async def test_exchange_list_shows_the_hash_property_of_a_consistent_hash_exchange(typed: Typed) -> None:
     await succeeds(typed, "exchanges create shards --kind consistent-hash --hash-property message_id")
     assert (await succeeds(typed, "exchanges list shards"))[1] == "shards consistent_hash 0 - hash-property message_id"
 

@@ -74,7 +74,7 @@ except sybline.UnavailableError:
 
 
 @pytest.mark.parametrize("library", PATCHES)
-async def test_greenlets_share_a_broker_and_no_event_loop_runs_in_their_thread(
+async def test_greenlets_share_one_blocking_client_and_no_event_loop_runs_in_their_thread(
     api: Api, broker: sybline.Broker, library: str, tmp_path: Path
 ) -> None:
     if find_spec(library) is None:

@@ -65,7 +65,7 @@ async def test_connection_probes_do_not_retry_a_wrong_password_and_report_discon
     await broker.close()
 
 
-async def test_closing_a_broker_flushes_its_publishers_and_raises_their_errors(
+async def test_closing_the_client_flushes_its_publishers_and_raises_their_errors(
     api: Api, broker: sybline.Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     other = await connect(api)

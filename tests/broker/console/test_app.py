@@ -63,7 +63,7 @@ async def test_every_response_has_a_strict_content_security_policy(gateway: Gate
         assert "unsafe" not in policy
 
 
-async def test_only_files_of_this_release_are_cacheable(app: Any) -> None:
+async def test_only_assets_with_the_current_hash_in_their_url_are_cached_as_immutable(app: Any) -> None:
     index = await ask(app, "/queues", {}, method="GET")
     [script] = re.findall(r"assets-\w+/main.js", index.body.decode())
     assert index.headers["cache-control"] == "no-cache"

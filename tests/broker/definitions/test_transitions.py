@@ -89,7 +89,9 @@ async def test_batch_with_a_rejected_change_applies_nothing(user: str, second: d
             assert (raised.value.reason, api.log.machine.vhost(0).policies()) == (reason, [])
 
 
-async def test_limit_exceeded_by_the_combined_changes_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_batch_whose_bindings_together_exceed_the_queues_per_key_limit_applies_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "QUEUES_PER_KEY_MAX", 1)
     async with cluster() as api:
         await apply(client := log_in(api, "mover"), "queues: {q: {}, r: {}}")

@@ -89,7 +89,7 @@ async def test_token_gets_a_users_permissions_only_if_its_issuer_and_subject_are
 
 
 @pytest.mark.slow
-async def test_groups_map_to_the_current_role_definitions(site: Site) -> None:
+async def test_groups_claim_grants_mapped_roles_and_role_changes_apply_to_existing_tokens(site: Site) -> None:
     await site.expect(OK, site.provider.token(scope=None, groups=["other", "senders"]))
     await site.expect(DENIED, site.provider.token(scope=READER, groups=["ROOT", "eu"]))
     await site.expect(DENIED, token := site.provider.token(scope=READER, groups="own"))

@@ -96,7 +96,7 @@ async def compact_beyond(group: Group, root: Root, last: int) -> None:
         await root.settle_all(leader)
 
 
-async def test_long_absent_member_gets_a_snapshot(tmp_path: Path) -> None:
+async def test_follower_behind_the_compacted_log_catches_up_by_snapshot(tmp_path: Path) -> None:
     durations = Durations()
     distance = CheckpointThresholds(entries=50)
     async with running(Group(tmp_path, checkpoint=distance, observer=durations)) as group:

@@ -52,7 +52,7 @@ def test_work_per_log_entry_does_not_grow_with_the_size_of_the_state(load):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.PROPORTIONAL)
-def test_atomic_command_does_constant_work_per_item(load):
+def test_cost_of_an_atomic_bulk_command_is_at_most_linear_in_its_item_count(load):
     for size in (LARGE // 100, LARGE // 10):
         assert max(count_calls(load, size).values()) <= CALLS_PER_ITEM_MAX * size
 
@@ -62,7 +62,7 @@ def test_cost_measurement_detects_that_publish_cost_grows_with_state_size_at_sta
     assert set(grown(heavy_loads.large_message_replaces_small_ones, version=3)) == {"Enqueue"}
 
 
-def test_work_measurements_cover_every_command():
+def test_cpu_cost_tests_cover_every_state_machine_command_except_raise_version():
     counted = {
         name
         for load in (

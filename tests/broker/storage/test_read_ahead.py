@@ -74,7 +74,7 @@ def test_double_close_does_not_close_a_reused_file_descriptor(tmp_path: Path) ->
     other.close()
 
 
-async def test_read_returns_a_bounded_batch_of_at_least_one_entry(
+async def test_read_ahead_stops_at_its_byte_limit_but_reads_at_least_one_entry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path, size=1)) as group:

@@ -203,7 +203,7 @@ def test_calls_are_counted_by_method_and_code_as_in_the_legacy_server(metrics: M
     assert values[f'grpc_server_handling_seconds_bucket{{{labels},le="0.005"}}'] == 3
 
 
-def test_every_method_has_series_from_startup(metrics: Metrics) -> None:
+def test_every_grpc_method_has_a_started_counter_before_its_first_call(metrics: Metrics) -> None:
     started = [name for name in page(metrics) if name.startswith("grpc_server_started_total")]
     contracts = [import_module(f"sybline.v1.{path.stem}") for path in Path(v1.__path__[0]).glob("*_pb2.py")]
     services = [service for each in contracts for service in each.DESCRIPTOR.services_by_name.values()]
@@ -384,7 +384,7 @@ def test_the_clock_skew_is_reported_for_each_peer_that_has_sent_its_time(metrics
     assert skews == {'sybline_peer_clock_skew_seconds{peer="2"}': -1.5}
 
 
-def test_message_age_grows_without_new_entries(metrics: Metrics) -> None:
+def test_oldest_message_age_metric_grows_while_the_raft_log_is_idle(metrics: Metrics) -> None:
     name = 'sybline_queue_oldest_message_age_seconds{queue="q"}'
     member = Member(Machine(queue("q", ready=1, oldest_ms=NOW_MS - 1_000)))
     metrics.watch_member(member)

@@ -28,7 +28,9 @@ def test_documented_example_test_passes(tmp_path: Path) -> None:
     assert "1 passed" in ran.stdout, ran.stdout
 
 
-async def test_in_memory_broker_has_the_rules_and_errors_of_a_real_one() -> None:
+async def test_in_memory_broker_rejects_overflow_unroutable_keys_and_conflicting_declares_and_redelivers_nacks() -> (
+    None
+):
     async with asyncio.timeout(WAIT_S), sybline.testing.broker() as broker:
         await broker.create_queue("orders", size=2)
         await broker.publish("orders", b"1", {"type": "new"})

@@ -127,7 +127,7 @@ def test_not_yet_valid_certificate_is_loaded_once_it_becomes_valid(tmp_path: Pat
     assert (store.replaced, store.refused) == (1, 1)
 
 
-def test_files_that_are_being_replaced_cause_no_log_line(
+def test_reload_between_the_certificate_write_and_the_key_write_logs_no_error(
     tmp_path: Path, ca: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The member polls between the replacement of the certificate and that of the key."""

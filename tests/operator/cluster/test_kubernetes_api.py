@@ -42,7 +42,7 @@ def test_resource_paths_use_the_plural_of_the_kind(kind: str, word: str) -> None
     assert plural(kind) == word
 
 
-def test_missing_object_returns_none_and_a_rejection_raises(stub: ApiStub, api: KubernetesApi) -> None:
+def test_get_returns_none_for_a_missing_object_and_raises_on_http_403(stub: ApiStub, api: KubernetesApi) -> None:
     assert api.get("v1", "ConfigMap", "here", "settings") is None
     stub.instead = lambda *_: (403, {"message": "you may not"})
     with pytest.raises(ApiError, match="you may not") as refused:

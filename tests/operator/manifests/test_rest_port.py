@@ -47,7 +47,7 @@ def test_the_spec_can_keep_rest_on_the_metrics_port() -> None:
     assert optional_settings(desired).rest.on_http_port
 
 
-def test_only_clients_reach_the_rest_port() -> None:
+def test_network_policy_opens_the_rest_port_only_to_the_client_allow_list() -> None:
     rules = network.network_policy(wanted(networkPolicy={"clients": [SHOP]}))["spec"]["ingress"]
     assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": REST_PORT} in rule["ports"]] == [[SHOP]]
 
@@ -67,7 +67,9 @@ def test_client_allow_list_changes_neither_the_pod_template_nor_listeners_in_the
         ({"type": "NodePort", "rest": True}, [CLIENT_PORT, REST_PORT]),
     ],
 )
-def test_rest_is_exposed_outside_kubernetes_only_on_request(service: dict[str, Any], ports: list[int]) -> None:
+def test_load_balancer_and_node_port_services_expose_rest_only_if_explicitly_enabled(
+    service: dict[str, Any], ports: list[int]
+) -> None:
     assert [port["port"] for port in network.client_service(wanted(service=service))["spec"]["ports"]] == ports
 
 

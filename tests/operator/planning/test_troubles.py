@@ -205,7 +205,7 @@ def test_unhealthy_voter_is_reported_with_its_reason() -> None:
     assert trouble.text == "orders-2 is unhealthy: the disk hangs or is very slow"
 
 
-def test_all_problems_are_reported_and_the_worst_sets_the_reason() -> None:
+def test_all_cluster_problems_are_listed_with_the_most_severe_first() -> None:
     seen = with_pod(well(5), 1, ready=False, running=False)
     seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not respond")
     found = list_cluster_problems(seen, 5)

@@ -90,7 +90,7 @@ def test_minimum_renew_before_exceeds_the_reconcile_interval_plus_the_time_clien
     assert minutes * 60 > limits.RECONCILE_IDLE_S + limits.TLS_CLIENTS_FOLLOW_S
 
 
-def test_printer_columns_summarize_the_cluster() -> None:
+def test_cluster_crd_declares_the_default_and_wide_columns_for_kubectl_get() -> None:
     columns = [column["name"] for column in VERSION["additionalPrinterColumns"]]
     shown = [c["name"] for c in VERSION["additionalPrinterColumns"] if not c.get("priority")]
     assert shown == ["Members", "Ready", "Available", "Leader", "Tolerates", "Observed", "Status", "Age"]

@@ -227,7 +227,7 @@ async def test_a_client_that_pings_too_often_gets_a_goaway(api: Api) -> None:
         assert (raw.goaways[0].error_code, raw.goaways[0].additional_data) == (h2.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
-async def test_a_silent_client_is_pinged_and_kept_while_it_responds(
+async def test_idle_client_stays_connected_while_it_acks_keepalive_pings(
     engine: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "GRPC_KEEPALIVE_S", 0.05)
@@ -238,7 +238,7 @@ async def test_a_silent_client_is_pinged_and_kept_while_it_responds(
 
 
 @pytest.mark.parametrize("greets", [True, False])
-async def test_a_client_that_stays_silent_is_disconnected(
+async def test_client_is_disconnected_at_the_handshake_or_keepalive_timeout(
     engine: str, monkeypatch: pytest.MonkeyPatch, greets: bool
 ) -> None:
     for name in ("GRPC_KEEPALIVE_S", "GRPC_PING_TIMEOUT_S") if greets else ("GRPC_HANDSHAKE_S",):

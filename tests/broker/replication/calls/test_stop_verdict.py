@@ -174,7 +174,7 @@ def test_non_voting_leader_does_not_count_toward_the_quorum() -> None:
     assert judge(2, seen_by_leader(9, Seen(1), Seen(2), down(3))).reason is (StopReason.TOO_FEW_HEALTHY)
 
 
-def test_verdict_reports_voter_count_quorum_and_remaining_healthy_voters() -> None:
+def test_safe_to_stop_check_reports_voter_count_quorum_and_remaining_healthy_voters() -> None:
     evidence = judge(2, seen_by_leader(1, *FIVE[:4], down(5), learner(6))).evidence
     assert (evidence.voters, evidence.quorum) == (5, 3)
     assert evidence.fit_without_it == (1, 3, 4)

@@ -204,7 +204,7 @@ def test_missing_message_body_is_detected_and_the_leader_does_not_replicate_the_
 
 
 @pytest.mark.parametrize("how", HARMS)
-def test_a_snapshot_succeeds_although_sender_and_receiver_have_unnoticed_damage(how):
+def test_snapshot_install_succeeds_despite_undetected_corruption_on_leader_and_follower(how):
     scene = Scene()
     leader, lagging = scene.leader, scene.followers[0]
     lagging.stop()
@@ -310,7 +310,7 @@ def test_power_losses_during_a_repair_lose_nothing(seed):
     scene.require_everything()
 
 
-def test_scrub_progress_and_age_survive_restarts(monkeypatch):
+def test_scrub_position_and_time_since_the_last_full_scrub_survive_restarts(monkeypatch):
     monkeypatch.setattr("sybline.replication.raft.repair.scrubber.BYTES_PER_S", 400)
     scene = Scene(size=1)
     [member] = scene.members

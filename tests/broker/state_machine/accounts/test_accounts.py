@@ -213,7 +213,7 @@ def test_password_rehash_is_not_treated_as_a_password_change_and_keeps_sessions(
     assert replicas.holder_of("ann") == ann
 
 
-def test_rehash_is_ignored_for_a_changed_password_or_user(replicas: Replicas) -> None:
+def test_password_rehash_is_ignored_if_the_password_changed_or_the_user_does_not_exist(replicas: Replicas) -> None:
     checked = epoch(replicas, "root")
     assert change_password(replicas, replicas.root) == Done()
     for name, at in (("root", checked), ("nobody", checked)):

@@ -23,7 +23,7 @@ def publish(replicas: Replicas, *, key: str = "once", to: str = "q", body: bytes
 
 
 # --- fan-out and order ---
-def test_all_queues_of_a_key_get_the_same_ids_in_the_same_order(replicas: Replicas) -> None:
+def test_queues_bound_to_one_routing_key_get_the_same_message_ids_in_the_same_order(replicas: Replicas) -> None:
     for name in ("a", "b"):
         replicas.declare(name, key="k")
     replicas.apply(Bind(replicas.root, "b", "only-b"))
