@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from sybline.util.fail_stop import EXIT_CODE, LAST_WORDS_S, FailStopEdge
+from sybline.util.fail_stop import EXIT_CODE, LAST_WORDS_S, ExitOnError
 
 FILLS_ITS_CONSOLE = """
 import os
@@ -34,7 +34,7 @@ def test_member_stops_even_if_formatting_the_error_fails() -> None:
         raise MemoryError
 
     reasons: list[str] = []
-    edge = FailStopEdge(reasons.append, describe=describe)
+    edge = ExitOnError(reasons.append, describe=describe)
     with pytest.raises(MemoryError):
         edge.fail(ValueError("broken"))
     assert len(reasons) == 1

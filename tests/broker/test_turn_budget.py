@@ -15,7 +15,7 @@ from sybline.app import MemberProcess
 from sybline.config import load_settings
 from sybline.tls.streams import attach_protocol
 from sybline.util import turn_budget
-from sybline.util.turn_budget import STEPS_PER_TURN_MAX, Lane
+from sybline.util.turn_budget import STEPS_PER_TURN_MAX, ConnectionWorkQueue
 from tests.support.certificates import Authority, client_context, server_credentials
 from tests.support.churn import build_cluster, list_ports
 from tests.support.engines import require_nghttp2
@@ -23,12 +23,12 @@ from tests.support.waiting import HANG_S
 
 
 async def test_long_backlog_of_callbacks_runs_in_order_and_does_not_starve_other_callers() -> None:
-    crowded, ran = Lane(), list[object]()
+    crowded, ran = ConnectionWorkQueue(), list[object]()
     for number in range(1_000):
         crowded.run(partial(ran.append, number))
     assert 0 < len(ran) <= STEPS_PER_TURN_MAX
-    Lane().run(partial(ran.append, "probe"))
-    await crowded.wait_for_turn()
+    ConnectionWorkQueue().run(partial(ran.append, "probe"))
+    await crowded.wait_for_loop_budget()
     assert ran.index("probe") <= 2 * STEPS_PER_TURN_MAX
     assert [each for each in ran if each != "probe"] == list(range(1_000))
 
@@ -61,7 +61,7 @@ async def test_tls_handshakes_of_all_listeners_share_one_time_budget_per_loop_it
 
 @pytest.mark.slow
 async def test_tls_handshake_timeout_excludes_the_time_spent_queued(tmp_path: Path) -> None:
-    authority, lane, (ours, theirs) = Authority(), Lane(), socket.socketpair()
+    authority, lane, (ours, theirs) = Authority(), ConnectionWorkQueue(), socket.socketpair()
     server, client = server_credentials(authority.issue(), authority).context(), client_context(tmp_path, authority)
     for _ in range(300):
         lane.run(partial(time.sleep, 0.01))

@@ -117,7 +117,10 @@ class Site:
         self.s3.fault = lambda _: None
         assert not [key for key in self.s3.objects if key.endswith(".damaged")]
         listed, later = self.repository.backups(), itertools.count(len(self.ids))
-        chunks, marks = self.repository.chunks(listed[0].cluster_uid), self.repository.marks(listed[0].cluster_uid)
+        chunks, marks = (
+            self.repository.chunks(listed[0].cluster_uid),
+            self.repository.status_markers(listed[0].cluster_uid),
+        )
         for each in listed:
             assert each.manifest is not None
             assert dict(each.manifest.chunks()).keys() <= chunks.keys(), each.id

@@ -349,7 +349,7 @@ async def test_queue_is_created_with_options_and_shows_delivery_settings(page: P
         await page.locator("[name=single_active_consumer]").uncheck()
         await fill(page, "Change", "The options were updated.", message_ttl_ms="", retry_delay_ms="5.0 sec")
         await expect(delivery).to_contain_text("Retry delay5s")
-        policy = (await broker.queue_info("jobs")).options.custom_features()
+        policy = (await broker.queue_info("jobs")).options.non_default_non_limit_options()
     assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}
 
 

@@ -62,7 +62,7 @@ def member_page() -> str:
         Member(TwoVhosts(counted, paused, stream, queue("skipping", options=QueueFeatures(overflow="skip"))))
     )
     certificate = Mock(serial="1", not_after_s=1.0)
-    usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
+    usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), successful_reloads=0, failed_reloads=0)
     metrics.watch_tls([usage])
     metrics.watch_session_store(lambda: True)
     metrics.watch_token_issuers(lambda: {"kubernetes": True})

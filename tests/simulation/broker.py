@@ -37,7 +37,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.commands.batches import ConsumerCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.conservation.checker import Finding
 from tests.simulation.application import OpenEdge
 from tests.simulation.audit import Audit
@@ -190,7 +190,7 @@ class BrokerClients:
             peer_clocks=PeerClocks(clock=host.clock, send=lambda *_: None, known_state_version=lambda _peer: 0),
             leader_calls=self._questions,
             administration=self._questions.administration,
-            edge=cast(FailStopEdge, OpenEdge()),
+            edge=cast(ExitOnError, OpenEdge()),
             wake=host.wake,
         )
 
@@ -357,9 +357,9 @@ class BrokerClients:
     def membership_changed(self) -> None:
         self._host.members_changed()
 
-    def begin_turn(self, now_s: float) -> None:
-        self._calls.begin_turn(now_s)
-        self.state_check.begin_turn(now_s)
+    def begin_iteration(self, now_s: float) -> None:
+        self._calls.begin_iteration(now_s)
+        self.state_check.begin_iteration(now_s)
 
     @property
     def next_event_s(self) -> float:

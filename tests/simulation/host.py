@@ -31,7 +31,7 @@ from sybline.state_machine import versions
 from sybline.storage.checkpoints.checkpoint_store import LoadState
 from sybline.storage.identity import Identity
 from sybline.storage.journal import CorruptData, DamagePolicy, JournalOptions
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.simulation.application import Application, OpenEdge
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Crashed, SimulatedDisk
@@ -238,7 +238,7 @@ class Host:
             addresses={},
             is_authenticated=True,
             state_version=lambda: versions.FIRST,  # every program here knows all versions
-            edge=cast(FailStopEdge, OpenEdge()),
+            edge=cast(ExitOnError, OpenEdge()),
             wake=self.wake,
         )
         self._links = self._peer_directory.links()
@@ -369,7 +369,7 @@ class Host:
     def _run(self) -> None:
         node, application = self.running()
         now_s = self.clock.monotonic_s()
-        application.begin_turn(now_s)
+        application.begin_iteration(now_s)
         repairs = node.repairs.completed
         due_s = min(node.tick(), application.next_event_s - now_s)
         self._count_upkeep(node, repairs)
@@ -507,10 +507,10 @@ class Host:
         """Return how its process reaches a peer; None: it knows of none."""
         return self._links.get(peer) if self.is_up else None
 
-    def introduction(self) -> Introduction:
+    def handshake_hello(self) -> Introduction:
         """Return what its process says of itself."""
         assert self._peer_directory is not None
-        return self._peer_directory.introduction()
+        return self._peer_directory.handshake_hello()
 
     def judge(self, peer: Introduction) -> Rejection | None:
         """Return why its process does not talk to another one; None: it talks."""

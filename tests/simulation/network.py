@@ -36,7 +36,7 @@ class End(Protocol):
     def link(self, peer: int) -> Link | None:
         """Return how its process reaches a peer; None: it knows of none."""
 
-    def introduction(self) -> Introduction: ...
+    def handshake_hello(self) -> Introduction: ...
 
     def judge(self, peer: Introduction) -> Rejection | None: ...
 
@@ -183,7 +183,10 @@ class Network:
     def _agree(self, dialler: int, peer: int) -> bool:
         """Let both sides of a new connection judge each other. A refused member is told."""
         one, other = self._ends[dialler], self._ends[peer]
-        refusals = [(one, peer, other.judge(one.introduction())), (other, dialler, one.judge(other.introduction()))]
+        refusals = [
+            (one, peer, other.judge(one.handshake_hello())),
+            (other, dialler, one.judge(other.handshake_hello())),
+        ]
         for refused, by, refusal in refusals:
             if refusal is not None and refused.is_up:
                 refused.rejected_by(by, refusal)

@@ -20,7 +20,7 @@ from sybline.replication.calls.leader_route import LeaderRoute, send_message
 from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import ClusterAdminRequest
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.simulation.application import OpenEdge
 from tests.simulation.host import Host
 from tests.simulation.watched import WatchedNode
@@ -75,7 +75,7 @@ class Questions(AdminRequestTracker):
             transfer=cast(LeaderTransfer, None),
             membership=cast(Callable[[], Membership], None),
             calls=self,
-            edge=cast(FailStopEdge, OpenEdge()),
+            edge=cast(ExitOnError, OpenEdge()),
             wake=host.wake,
             transfer_timeout_s=0.0,
         )

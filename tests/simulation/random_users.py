@@ -40,8 +40,8 @@ def _digest(binding: Binding) -> bytes:
 
 def declare_over_amqp(caller: Caller, name: str, arguments: Mapping[str, object]) -> AnyCommand:
     """Return the command that the AMQP listener makes of a declaration."""
-    options = queue_options(arguments).with_defaults(_UNLIMITED).completed()
-    features = QueueFeatures(**options.features())
+    options = queue_options(arguments).with_defaults(_UNLIMITED).with_builtin_defaults()
+    features = QueueFeatures(**options.non_limit_options())
     return commands.DeclareQueue(
         caller,
         name,
@@ -157,7 +157,7 @@ class RandomUsers:
             return declare_over_amqp(self._caller, name, self.scenario.arguments[name])
         key, has_own, drawn = self.scenario.draw_queue(name)
         options = QueueOptions(**drawn)
-        features = QueueFeatures(**options.completed().features())
+        features = QueueFeatures(**options.with_builtin_defaults().non_limit_options())
         return commands.DeclareQueue(
             self._caller, name, key, dead_letter=has_own, features=features, **options.to_stored()
         )
@@ -167,7 +167,7 @@ class RandomUsers:
         assert stats is not None
         changes = self.scenario.draw_target() if self._rng.random() < 0.4 else self.scenario.draw_changes()
         old = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
-        options = replace(old.with_defaults(QueueOptions.from_features(stats.options)), **changes)
+        options = replace(old.with_defaults(QueueOptions.from_stored_non_limit_options(stats.options)), **changes)
         if stats.source:
             options = replace(options, max_attempts=0, expires_ms=0)
         try:
@@ -177,7 +177,7 @@ class RandomUsers:
         except InvalidOption:
             return None  # The API would reject it.
         expected = stats.size, stats.retry_limit, stats.max_bytes, stats.options
-        features = QueueFeatures(**options.features())
+        features = QueueFeatures(**options.non_limit_options())
         return commands.ConfigureQueue(self._caller, queue, features=features, expected=expected, **options.to_stored())
 
     def _redrive(self, machine: StateMachine, existing: list[str]) -> AnyCommand | None:

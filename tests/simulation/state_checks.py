@@ -46,7 +46,7 @@ class WatchedStateCheck(Wire):
     def is_corrupt(self) -> bool:
         return self._state.machine.deleted_messages >= FLIPPED_BIT
 
-    def begin_turn(self, now_s: float) -> None:
+    def begin_iteration(self, now_s: float) -> None:
         if now_s >= self._due_s:
             self._due_s = now_s + ROUND_S
             self.check.step(now_s)

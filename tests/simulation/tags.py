@@ -216,7 +216,7 @@ class TagClients:
     def is_quiet(self) -> bool:
         return True
 
-    def begin_turn(self, _now_s: float) -> None: ...
+    def begin_iteration(self, _now_s: float) -> None: ...
 
     @property
     def next_event_s(self) -> float:

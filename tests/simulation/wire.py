@@ -19,5 +19,5 @@ class Wire:
     def unsent_bytes(self, _peer: int) -> int:
         return 0
 
-    def known_state_version(self, _peer: int) -> int:
+    def max_supported_state_version(self, _peer: int) -> int:
         return versions.KNOWN

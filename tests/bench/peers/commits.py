@@ -29,7 +29,7 @@ RUN_S, WAIT_S = 10.0, 30.0
 COUNTED = {
     "peer_connection.py:queue": "frames",
     "operating_system.py:sync_data": "fsyncs",
-    "engine.py:run_turn": "turns",
+    "engine.py:run_iteration": "turns",
 }
 COLUMNS = ("messages", "Python calls", "C calls", "frames", "system calls", "fsyncs", "turns")
 

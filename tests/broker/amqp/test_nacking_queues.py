@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
+from sybline.console.troubles import REJECTED_WITHIN_S, QueueProblemKind, count_rejected, find_queue_problems
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.telemetry.queue_metrics import QueueMetrics, _fill_ratio_samples
@@ -29,7 +29,7 @@ async def test_full_reject_publish_queue_is_reported_as_rejecting(amqp: Amqp, ar
     async with amqp.api.client() as client:
         queue = (await call(client, "", "GetQueue", name="q")).queue
     assert queue.totals.refused == {reason: 2}
-    assert {TroubleKind.FULL, TroubleKind.REJECTING} <= {each.kind for each in find_troubles(queue)}
+    assert {QueueProblemKind.FULL, QueueProblemKind.REJECTING} <= {each.kind for each in find_queue_problems(queue)}
     samples = _fill_ratio_samples("", amqp.api.log.machine.queue_stats())
     assert [ratio for labels, ratio in samples if ratio >= 1 and "overflow" not in labels] == [1]
 
@@ -44,7 +44,7 @@ async def test_full_queue_with_overflow_skip_is_reported_as_rejecting_only_after
         assert count_rejected((await call(client, "", "GetQueue", name="q")).queue) == 0
         assert await publish(await confirming(amqp), "q") == "basic.nack"
         queue = (await call(client, "", "GetQueue", name="q")).queue
-    assert TroubleKind.REJECTING in {each.kind for each in find_troubles(queue)}
+    assert QueueProblemKind.REJECTING in {each.kind for each in find_queue_problems(queue)}
 
 
 @pytest.mark.parametrize("protocol", ["amqp", "original"])
@@ -58,11 +58,11 @@ async def test_queue_is_reported_as_rejecting_when_its_vhost_is_full(amqp: Amqp,
             with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
                 await client.publish("q", b"x" * 11)
         queue, other = [(await call(client, "", "GetQueue", name=name)).queue for name in ("q", "other")]
-        [trouble] = find_troubles(queue)
-        assert (trouble.kind, "virtual host was full" in trouble.text) == (TroubleKind.REJECTING, True)
-        assert (count_rejected(queue), find_troubles(other)) == (1, [])
+        [trouble] = find_queue_problems(queue)
+        assert (trouble.kind, "virtual host was full" in trouble.text) == (QueueProblemKind.REJECTING, True)
+        assert (count_rejected(queue), find_queue_problems(other)) == (1, [])
         amqp.api.log.advance(REJECTED_WITHIN_S + 1)
-        assert find_troubles((await call(client, "", "GetQueue", name="q")).queue) == []
+        assert find_queue_problems((await call(client, "", "GetQueue", name="q")).queue) == []
 
 
 @pytest.mark.parametrize(("version", "counted"), [(5, 0), (6, 1)])

@@ -125,7 +125,7 @@ async def test_concurrent_logins_of_one_user_share_one_scrypt_computation(
         logins = asyncio.gather(*(client.login("ann", "secret") for _ in range(200)))
         await wait_for(lambda: api.metrics.started["/MQ.MQEndpoints/Login"] == 200, what="all logins")
         await client.is_leader()
-        await UNDER_WAY.wait_for_turn()  # Now each has reached the hasher, or waits for the first.
+        await UNDER_WAY.wait_for_loop_budget()  # Now each has reached the hasher, or waits for the first.
         assert api.hasher._in_flight <= 1
         stalled_hashes.set()
         await logins

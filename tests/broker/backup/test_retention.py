@@ -34,7 +34,7 @@ def add(
     manifest = Manifest((time_s or index) * 1000, "orders", uid, 1, index, 1, 3, (), files)
     repository.save(manifest)
     if is_verified:
-        repository.marks(uid).add(manifest.id, "verified")
+        repository.status_markers(uid).add(manifest.id, "verified")
     return manifest
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from sybline.console import troubles
-from sybline.console.troubles import Trend, find_troubles
+from sybline.console.troubles import Trend, find_queue_problems
 from sybline.v1 import queues_pb2 as pb
 
 ALERTS = Path(__file__).parents[3] / "charts/sybline-operator/files/alerts.yaml"
@@ -23,9 +23,9 @@ def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, overflow: st
 def test_full_queue_warning_uses_the_effective_length_limit_and_overflow_behaviour() -> None:
     governed = queue(ready=10)
     governed.effective_options.max_messages = 10
-    assert [each.text for each in find_troubles(governed)] == ["It holds 10 of 10 messages."]
+    assert [each.text for each in find_queue_problems(governed)] == ["It holds 10 of 10 messages."]
     governed.effective_options.overflow = "drop_oldest"
-    assert find_troubles(governed) == []
+    assert find_queue_problems(governed) == []
 
 
 @pytest.mark.parametrize(
@@ -50,13 +50,13 @@ def test_full_queue_warning_uses_the_effective_length_limit_and_overflow_behavio
     ],
 )
 def test_all_problems_are_found_and_sorted_by_severity(given: pb.Queue, kinds: list[str]) -> None:
-    assert [each.kind for each in find_troubles(given)] == kinds
+    assert [each.kind for each in find_queue_problems(given)] == kinds
 
 
 def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:
     given = queue(ready=1, leased=100, bytes=1_010, excluded_bytes=1_000, most_bytes=1_000)
     given.options.limits_exclude_unacked = True
-    assert not list(find_troubles(given))
+    assert not list(find_queue_problems(given))
 
 
 def test_messages_skipped_by_a_full_queue_are_not_counted_as_rejected_publishes() -> None:
@@ -64,15 +64,15 @@ def test_messages_skipped_by_a_full_queue_are_not_counted_as_rejected_publishes(
 
 
 def test_problem_description_names_the_limit_that_was_reached() -> None:
-    assert find_troubles(queue(ready=100, bytes=100, most_bytes=1_000))[0].text == "It holds 100 of 100 messages."
-    assert find_troubles(queue(ready=3, bytes=810, most_bytes=1_000))[0].text == "It holds 810 of 1,000 bytes."
+    assert find_queue_problems(queue(ready=100, bytes=100, most_bytes=1_000))[0].text == "It holds 100 of 100 messages."
+    assert find_queue_problems(queue(ready=3, bytes=810, most_bytes=1_000))[0].text == "It holds 810 of 1,000 bytes."
 
 
 @pytest.mark.parametrize(("before", "rate_out", "is_growing"), [(1_000, 5, True), (1_900, 5, False), (1_000, 9, False)])
 def test_queue_is_reported_as_growing_only_if_its_backlog_rose_enough_and_inflow_exceeds_outflow(
     before: int, rate_out: int, is_growing: bool
 ) -> None:
-    found = find_troubles(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out, has_rejected=False))
+    found = find_queue_problems(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out, has_rejected=False))
     assert [each.kind for each in found] == (["growing"] if is_growing else [])
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 import uvloop
 
-from sybline.replication.turns import TurnScheduler
-from sybline.util.fail_stop import FailStopEdge
+from sybline.replication.turns import IterationScheduler
+from sybline.util.fail_stop import ExitOnError
 from tests.support.manual_clock import ManualClock
 
 
@@ -21,7 +21,7 @@ def test_scheduler_uses_a_plain_callback_for_a_zero_delay_and_a_timer_for_a_shor
             has_run.set()
             return now_s + wait_s
 
-        turns = TurnScheduler(clock=ManualClock(), edge=FailStopEdge(pytest.fail), run=run)
+        turns = IterationScheduler(clock=ManualClock(), edge=ExitOnError(pytest.fail), run=run)
         turns.wake()
         await has_run.wait()
         turns.stop()

@@ -12,7 +12,7 @@ from sybline.clock import SystemClock
 from sybline.storage import threads
 from sybline.storage.journal import Entry, Journal
 from sybline.storage.threads import StorageThreads, Worker
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.simulation.disk import SimulatedDisk, SimulatedFile
 from tests.support.journal_model import journal_on, send_image
 from tests.support.paged_bytes import finish_install, save_state
@@ -25,7 +25,7 @@ def test_worker_finishes_its_jobs_without_errors_after_the_event_loop_has_closed
     may_end, ended = threading.Event(), threading.Event()
 
     async def begin() -> Worker:
-        worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
+        worker = Worker("test", edge=ExitOnError(pytest.fail), clock=SystemClock(), then=lambda: None)
         worker.start(may_end.wait, lambda: None)
         worker.start(ended.set, lambda: None)
         return worker
@@ -41,7 +41,7 @@ async def test_event_loop_waits_synchronously_for_a_fast_disk_job_but_not_for_a_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(threads, "QUICK_S", HANG_S)
-    worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
+    worker = Worker("test", edge=ExitOnError(pytest.fail), clock=SystemClock(), then=lambda: None)
     events: list[str] = []
     worker.start(lambda: events.append("run"), lambda: events.append("done"), is_awaited=True)
     assert events == ["run", "done"]
@@ -57,7 +57,7 @@ async def test_event_loop_waits_synchronously_for_a_fast_disk_job_but_not_for_a_
 
 
 async def test_worker_keeps_no_reference_to_a_finished_job() -> None:
-    worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
+    worker = Worker("test", edge=ExitOnError(pytest.fail), clock=SystemClock(), then=lambda: None)
     written = {1, 2, 3}
     reference = weakref.ref(written)
     worker.start(written.copy, lambda: None)
@@ -73,7 +73,7 @@ async def test_worker_keeps_no_reference_to_a_finished_job() -> None:
 
 async def test_exception_in_a_worker_job_stops_the_member_and_skips_the_completion_callbacks() -> None:
     reasons: list[str] = []
-    worker = Worker("test", edge=FailStopEdge(reasons.append), clock=SystemClock(), then=lambda: pytest.fail("done"))
+    worker = Worker("test", edge=ExitOnError(reasons.append), clock=SystemClock(), then=lambda: pytest.fail("done"))
     worker.start(lambda: 1 // 0, lambda: pytest.fail("done"))
     await asyncio.wait_for(worker.wait_until_idle(), HANG_S)
     assert len(reasons) == 1
@@ -113,7 +113,7 @@ async def test_member_stops_with_a_reason_if_a_hanging_disk_blocks_its_loop(
     journal.set_vote(1, None)
     sync = prepare(journal)
     storage = StorageThreads(
-        journal, clock=SystemClock(), edge=FailStopEdge(die), synced=lambda: None, written=lambda: None
+        journal, clock=SystemClock(), edge=ExitOnError(die), synced=lambda: None, written=lambda: None
     )
     monkeypatch.setattr(SimulatedFile, "sync", lambda _: has_ended.wait(HANG_S))
     sync()

@@ -309,7 +309,7 @@ async def test_a_rotated_certificate_is_served_and_shown_in_metrics(tmp_path: Pa
             second = site.ca.issue(ends_s=7_200.0)
             site.volume.update(second, site.ca)
             await wait_for(
-                lambda: all(store.replaced for store in site.tls.stores),
+                lambda: all(store.successful_reloads for store in site.tls.stores),
                 what="both usages have the new certificate",
                 deadline_s=DEADLINE_S,
             )
@@ -337,7 +337,9 @@ async def test_reload_with_an_untrusted_certificate_keeps_the_old_one_and_increm
     async with serving(tmp_path) as site:
         first = site.tls.stores[0].material.certificate.serial
         site.volume.update(Authority().issue(), site.ca)
-        await wait_for(lambda: all(store.refused for store in site.tls.stores), what="refused", deadline_s=DEADLINE_S)
+        await wait_for(
+            lambda: all(store.failed_reloads for store in site.tls.stores), what="refused", deadline_s=DEADLINE_S
+        )
         assert await site.call() == "OK"
         for port in (site.api.server.port, site.http.port):
             assert await site.served_serial(port, site.ca) == first
@@ -355,7 +357,9 @@ async def test_grpc_keeps_working_after_a_reload_with_an_unusual_curve_or_key_us
     async with serving(tmp_path) as site:
         site.volume.update(site.ca.issue(**wish), site.ca)
         clients = site.tls.stores[0]
-        await wait_for(lambda: bool(clients.replaced or clients.refused), what="looked at", deadline_s=DEADLINE_S)
+        await wait_for(
+            lambda: bool(clients.successful_reloads or clients.failed_reloads), what="looked at", deadline_s=DEADLINE_S
+        )
         assert await site.call() == "OK"
         for port in (site.api.server.port, site.http.port):
             assert await site.served_serial(port, site.ca) == clients.material.certificate.serial
@@ -379,9 +383,11 @@ async def test_client_certificates_are_rejected_after_their_ca_is_removed(tmp_pa
         old, new = site.ca, Authority()
         old_client, new_client = old.issue(identity=""), new.issue(identity="")
         for trusted, old_counts in [((old, new), True), ((new,), False)]:
-            before = site.tls.stores[0].replaced
+            before = site.tls.stores[0].successful_reloads
             site.volume.update(new.issue(), *trusted)
-            await wait_for(lambda b=before: site.tls.stores[0].replaced > b, what="taken", deadline_s=DEADLINE_S)
+            await wait_for(
+                lambda b=before: site.tls.stores[0].successful_reloads > b, what="taken", deadline_s=DEADLINE_S
+            )
             assert await site.call(new, pair=new_client) == "OK"
             assert (await site.get("/metrics", new, pair=new_client))[0] == 200
             if old_counts:
@@ -401,7 +407,7 @@ async def test_tls_session_is_not_resumed_after_a_certificate_reload(tmp_path: P
         ports = (site.api.server.port, site.http.port)
         sessions = [(await asyncio.to_thread(_connect, port, context))[0] for port in ports]
         site.volume.update(site.ca.issue(), site.ca)
-        await wait_for(lambda: bool(site.tls.stores[0].replaced), what="taken", deadline_s=DEADLINE_S)
+        await wait_for(lambda: bool(site.tls.stores[0].successful_reloads), what="taken", deadline_s=DEADLINE_S)
         for port, session in zip(ports, sessions, strict=True):
             _, is_resumed = await asyncio.to_thread(_connect, port, context, session)
             assert not is_resumed

@@ -22,7 +22,7 @@ from sybline.storage.identity import Identity
 from sybline.tls.material import TlsRequirements
 from sybline.tls.peers import PeerTls
 from sybline.tls.store import TlsStore
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.support.certificates import CLUSTER, IDENTITY, Authority, Pair, client_context, write_material
 from tests.support.connections import dialled, dialled_often, wait_for_slow_peers
 from tests.support.members import DEADLINE_S, until
@@ -47,7 +47,7 @@ class Inbox:
     def frame(self, peer: int, kind: int, body: memoryview) -> None:
         self.frames.append(bytes(body))
 
-    def introduction(self) -> Introduction:
+    def handshake_hello(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
     def check_admission(self, peer: Introduction) -> Rejection | None:
@@ -89,7 +89,7 @@ class Pairing:
             ),
             rng=random.Random(number),
             counters=counters,
-            edge=FailStopEdge(pytest.fail),
+            edge=ExitOnError(pytest.fail),
         )
         await transport.start(inbox, inbox)
         transport.set_links({3 - number: Link((f"{host}:{self.ports[3 - number]}",), number == 2)})

@@ -65,7 +65,7 @@ def test_changed_files_are_reloaded_without_a_restart(
     assert (line["event"], line["serial"]) == ("tls_material_replaced", second.serial)
     assert store.material.certificate.serial == second.serial
     assert store.material.listening is not old.listening
-    assert (store.replaced, store.refused) == (1, 0)
+    assert (store.successful_reloads, store.failed_reloads) == (1, 0)
     assert check(store) == []
 
 
@@ -77,7 +77,7 @@ def test_updated_kubernetes_secret_is_reloaded(tmp_path: Path, ca: Authority) ->
         volume.update(pair, ca)
         store.check()
         assert store.material.certificate.serial == pair.serial
-    assert (store.replaced, store.refused) == (3, 0)
+    assert (store.successful_reloads, store.failed_reloads) == (3, 0)
 
 
 BAD: dict[str, Callable[[Path, Authority], object]] = {
@@ -104,7 +104,7 @@ def test_invalid_key_pair_is_logged_once_and_the_old_one_is_kept(tmp_path: Path,
     assert str(tmp_path) in line["reason"]
     assert store.material is old
     assert check(store) == []  # said once
-    assert (store.replaced, store.refused) == (0, 1)
+    assert (store.successful_reloads, store.failed_reloads) == (0, 1)
     mended = ca.issue()
     write_material(tmp_path, mended, ca)
     store.check()
@@ -124,7 +124,7 @@ def test_not_yet_valid_certificate_is_loaded_once_it_becomes_valid(tmp_path: Pat
     clock.behind_ms = 0
     assert [line["event"] for line in check(store)] == ["tls_material_replaced"]
     assert store.material.certificate.serial == fresh.serial
-    assert (store.replaced, store.refused) == (1, 1)
+    assert (store.successful_reloads, store.failed_reloads) == (1, 1)
 
 
 def test_reload_between_the_certificate_write_and_the_key_write_logs_no_error(
@@ -146,7 +146,7 @@ def test_reload_between_the_certificate_write_and_the_key_write_logs_no_error(
     assert check(store) == []
     monkeypatch.setattr(store_module, "read_files", read)
     assert [line["event"] for line in check(store)] == ["tls_material_replaced"]
-    assert store.refused == 0
+    assert store.failed_reloads == 0
 
 
 def test_two_cas_are_trusted_during_a_rotation_and_then_the_old_one_is_not(tmp_path: Path) -> None:
@@ -158,7 +158,7 @@ def test_two_cas_are_trusted_during_a_rotation_and_then_the_old_one_is_not(tmp_p
         store.check()
         assert store.material.certificate.serial == pair.serial
         assert len(store.material.trusted) == len(trusted)
-    assert store.refused == 0
+    assert store.failed_reloads == 0
 
 
 def test_reload_is_rejected_if_it_removes_the_ca_that_issued_the_members_certificate(tmp_path: Path) -> None:

@@ -54,8 +54,8 @@ class Shown:
 
     name: str
     of: TlsKeyMaterial
-    replaced: int = 0
-    refused: int = 0
+    successful_reloads: int = 0
+    failed_reloads: int = 0
 
     @property
     def material(self) -> "Shown":

@@ -172,7 +172,7 @@ class AmqpConnection:
 
     async def _handshake(self, method: methods.AmqpMethod) -> None:
         client = self.client
-        await UNDER_WAY.wait_for_turn()
+        await UNDER_WAY.wait_for_loop_budget()
         try:
             if isinstance(method, methods.ConnectionStartOk):
                 client.properties = method.client_properties

@@ -21,7 +21,7 @@ from sybline.service.member import MemberServices
 from sybline.state_machine import versions
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.tasks import retrieve_exception
-from sybline.util.turn_budget import Lane
+from sybline.util.turn_budget import ConnectionWorkQueue
 
 log = structlog.get_logger(__name__)
 
@@ -42,7 +42,7 @@ class AmqpContext:
         self.machine = services.api_context.machine
         self.streams = services.streams
         self.version = version
-        self.lane = Lane()
+        self.lane = ConnectionWorkQueue()
         self.channels = VhostResourceCounts("channels", self.machine)
         self.needs_certificate = needs_certificate
         self.ack_timeout_s = ack_timeout_s or math.inf

@@ -68,7 +68,7 @@ class TokenVerifier:
         digest = hash_token(token)
         verified, keys = self._cached.get(digest, (None, None))
         if verified is None or keys is not verified.issuer.keys.keys:
-            await UNDER_WAY.wait_for_turn()
+            await UNDER_WAY.wait_for_loop_budget()
             verified = await self._verify_uncached(token)
             self._cached[digest] = verified, verified.issuer.keys.keys
             if len(self._cached) > _CACHED_MAX:
@@ -91,7 +91,7 @@ class TokenVerifier:
             _check_signature(token, header, issuer.keys)
         except LoginRejectedError:  # The issuer may have a new key.
             await issuer.keys.refresh_on_demand()
-            await UNDER_WAY.wait_for_turn()
+            await UNDER_WAY.wait_for_loop_budget()
             _check_signature(token, header, issuer.keys)
         return self._validate_claims(claims, issuer)
 

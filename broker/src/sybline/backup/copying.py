@@ -45,7 +45,7 @@ class Uploads:
         """List the chunks that are already stored. With `is_full`, no stored chunk is reused."""
         self.cipher = repository.cipher
         self.lock = lock
-        self.marks = repository.marks(cluster_uid)
+        self.status_markers = repository.status_markers(cluster_uid)
         self.uploaded_bytes = 0
         self._repository = repository
         self._cluster_uid = cluster_uid
@@ -85,13 +85,13 @@ class Uploads:
         return {
             name: info.size - self.cipher.overhead_bytes
             for name, info in self._repository.chunks(self._cluster_uid).items()
-            if not info.is_archived and not self.marks.has(name, "damaged")
+            if not info.is_archived and not self.status_markers.has(name, "damaged")
         }
 
     def _write(self, name: str, data: bytes) -> None:
         self._repository.write_chunk(self._cluster_uid, name, data)
-        if self.marks.has(name, "damaged"):
-            self.marks.add(name, "verified")
+        if self.status_markers.has(name, "damaged"):
+            self.status_markers.add(name, "verified")
 
 
 class SnapshotCopy:

@@ -19,7 +19,7 @@ _OPPOSITE: Final = {"pinned": "unpinned", "unpinned": "pinned", "verified": "dam
 _KEY: Final = re.compile(rf".*/([\w-]+)\.(\d+)\.({'|'.join(_OPPOSITE)})")
 
 
-class BackupMarks:
+class BackupStatusMarkers:
     """The marks of one cluster UID, as of the last listing."""
 
     def __init__(self, store: ObjectStore, cluster_uid: str) -> None:

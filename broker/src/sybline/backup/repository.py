@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 from sybline import limits
 from sybline.backup.encryption import PLAIN, Cipher, EncryptionKey
 from sybline.backup.manifest import ListedBackup, Manifest, decode_manifest, encode_manifest
-from sybline.backup.marks import BackupMarks
+from sybline.backup.marks import BackupStatusMarkers
 from sybline.backup.store import (
     BackupError,
     DirectoryStore,
@@ -96,9 +96,9 @@ class Repository:
         """Store a manifest, which completes its backup."""
         self.store.put(_manifest_key(manifest), encode_manifest(manifest, self._key))
 
-    def marks(self, cluster_uid: str) -> BackupMarks:
+    def status_markers(self, cluster_uid: str) -> BackupStatusMarkers:
         """Return the status marks (pinned, verified, damaged) of a cluster's backups and chunks."""
-        return BackupMarks(self.store, cluster_uid)
+        return BackupStatusMarkers(self.store, cluster_uid)
 
     def cipher_of(self, manifest: Manifest) -> Cipher:
         """Return the cipher of a backup, or raise BackupError if it needs a different encryption key."""

@@ -15,7 +15,7 @@ from sybline.backup.encryption import EncryptionKey
 from sybline.backup.history import group_by_cluster_uid
 from sybline.backup.locks import StoreLock
 from sybline.backup.manifest import ListedBackup, Manifest
-from sybline.backup.marks import BackupMarks
+from sybline.backup.marks import BackupStatusMarkers
 from sybline.backup.repository import Repository
 from sybline.backup.store import BackupError, ObjectInfo, WriteFailed
 from sybline.backup.verify import NotVerifiable, Verifier
@@ -59,8 +59,8 @@ class Pruning:
         self.result = PruneResult()
 
     @cached_property
-    def marks(self) -> BackupMarks:
-        return self._repository.marks(self._cluster_uid)
+    def status_markers(self) -> BackupStatusMarkers:
+        return self._repository.status_markers(self._cluster_uid)
 
     def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> PruneResult:
         """Delete the expired backups, and the unused chunks that are not in `spare`."""
@@ -89,8 +89,8 @@ class Pruning:
         return [each for each in self._expired_by_policy(listed, policy) if each.key != verified.key]
 
     def _expired_by_policy(self, listed: Sequence[ListedBackup], policy: RetentionPolicy) -> list[ListedBackup]:
-        unpinned = [each for each in listed if not self.marks.has(each.id, "pinned")]
-        good = [each for each in unpinned if each.manifest and self.marks.health(each.manifest) != "damaged"]
+        unpinned = [each for each in listed if not self.status_markers.has(each.id, "pinned")]
+        good = [each for each in unpinned if each.manifest and self.status_markers.health(each.manifest) != "damaged"]
         count = policy.keep or 1
         if policy == RetentionPolicy() or len(good) < count:
             return []
@@ -104,7 +104,7 @@ class Pruning:
 
     def _select_backup_per_period(self, backups: Sequence[ListedBackup], period_s: int, periods: int) -> set[str]:
         """Return the key of one backup for each of the last `periods` periods: the newest, preferring verified ones."""
-        ordered = sorted(backups, key=lambda each: self.marks.has(each.id, "verified"))
+        ordered = sorted(backups, key=lambda each: self.status_markers.has(each.id, "verified"))
         chosen = {each.time.timestamp() // period_s: each.key for each in ordered}
         return {chosen[period] for period in sorted(chosen, reverse=True)[:periods]}
 
@@ -112,11 +112,11 @@ class Pruning:
         readable = [(each, each.manifest) for each in listed if each.manifest]
         stored = self._repository.chunks(self._cluster_uid)
         for each, manifest in readable:
-            if self.marks.health(manifest) == "verified" and _has_all_chunks(manifest, stored):
+            if self.status_markers.health(manifest) == "verified" and _has_all_chunks(manifest, stored):
                 return each
-        verifier = Verifier(self._repository, self.marks, lambda *_: None, self._notify)
+        verifier = Verifier(self._repository, self.status_markers, lambda *_: None, self._notify)
         for each, manifest in readable if may_verify else ():
-            if self.marks.health(manifest) == "damaged":
+            if self.status_markers.health(manifest) == "damaged":
                 continue
             self._notify(f"verifying backup {each.id} before older ones are deleted")
             try:
@@ -144,7 +144,7 @@ class Pruning:
         _try_to_hold_lock(lock)  # A store that is too full for a lock takes no pin either.
         by_key = {each.key: each for each in backups}
         if backups and policy is not None:  # A verification may have taken hours.
-            self.marks.refresh()
+            self.status_markers.refresh()
             by_key = {
                 each.key: each for each in self.find_deletable_backups(policy, may_verify=False) if each.key in by_key
             }
@@ -152,8 +152,8 @@ class Pruning:
         def list_unpinned() -> Iterator[str]:
             for key, each in by_key.items():
                 _try_to_hold_lock(lock)
-                self.marks.refresh()
-                if not self.marks.has(each.id, "pinned"):
+                self.status_markers.refresh()
+                if not self.status_markers.has(each.id, "pinned"):
                     yield key
                 elif policy is None:
                     self.result.problems.append(f"backup {each.id} stays, because it has just been pinned")
@@ -188,17 +188,17 @@ class Pruning:
             ]
             self.result.freed_bytes += sum(sizes[key] for key in gone)
             if is_locked:
-                self._delete_unused_marks(lock)
+                self._delete_unused_status_markers(lock)
             if is_locked or not gone:
                 return
         self.result.is_deferred = True
 
-    def _delete_unused_marks(self, lock: StoreLock) -> None:
+    def _delete_unused_status_markers(self, lock: StoreLock) -> None:
         subjects = set(self._repository.chunks(self._cluster_uid))
         for each in self._repository.backups(self._cluster_uid):
             subjects |= {each.id, *(name for name, _ in (each.manifest.chunks() if each.manifest else ()))}
         lock.acquire_or_renew()  # After its expiry, a backup could have written a pin that has no manifest yet.
-        self.marks.keep_only(subjects)
+        self.status_markers.keep_only(subjects)
 
     def _delete_objects(self, keys: Iterable[str], before_each: Callable[[], None] | None = None) -> Iterator[str]:
         """Delete objects, and yield the key of each one deleted. Stop after _FAILURES_MAX failures."""
@@ -218,7 +218,7 @@ class Pruning:
 
 def pin(repository: Repository, backup: ListedBackup, notify: Callable[[str], None]) -> None:
     """Protect a backup from pruning. Raise BackupError if that fails or the backup was just deleted."""
-    repository.marks(backup.cluster_uid).add(backup.id, "pinned")
+    repository.status_markers(backup.cluster_uid).add(backup.id, "pinned")
     lock = StoreLock(repository.store, backup.cluster_uid, "pin")
     try:
         for delay_s in lock.poll_delays_while_pruning(notify):

@@ -131,7 +131,7 @@ class BackupRun:
         remaining, is_damaged = None, False
         try:
             pruning.run(self._options.policy)
-            is_damaged = self._repository.marks(self._cluster_uid).health(new) == "damaged"
+            is_damaged = self._repository.status_markers(self._cluster_uid).health(new) == "damaged"
             remaining = self._repository.backups(self._cluster_uid)
         except BackupError as error:
             self._warnings.append(f"pruning failed: {error}")
@@ -240,5 +240,5 @@ class BackupRun:
         uploads.check_stored(manifest.files)
         uploads.lock.acquire_or_renew()
         if self._options.is_pinned:  # first, so that the backup never exists without its pin
-            uploads.marks.add(manifest.id, "pinned")
+            uploads.status_markers.add(manifest.id, "pinned")
         self._repository.save(manifest)

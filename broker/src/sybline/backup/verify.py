@@ -8,7 +8,7 @@ from typing import Final
 from sybline import limits
 from sybline.backup.chunked_files import ROOT, ChunkedFiles
 from sybline.backup.manifest import BackedUpFile, Manifest
-from sybline.backup.marks import BackupMarks
+from sybline.backup.marks import BackupStatusMarkers
 from sybline.backup.repository import TRANSFERS_AT_ONCE, DamagedChunk, Progress, Repository, map_with_prefetch
 from sybline.backup.store import BackupError
 from sybline.errors import FailStop
@@ -30,7 +30,7 @@ class Verifier:
     """Verifies the backups of one cluster UID. Old log files that several backups share are read only once."""
 
     def __init__(
-        self, repository: Repository, marks: BackupMarks, progress: Progress, notify: Callable[[str], None]
+        self, repository: Repository, marks: BackupStatusMarkers, progress: Progress, notify: Callable[[str], None]
     ) -> None:
         self._repository = repository
         self._marks = marks

@@ -302,8 +302,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """
         requested = QueueOptions.read(compat.rename_queue_options(options, dead_letters=dead_letters))
         call, unset, key = self._calls_with_shared_timeout(timeout), QueueOptions.read(defaults or {}), key or name
-        if unset.features():
-            raise ValueError(f"defaults may contain only queue limits, not {', '.join(unset.features())}")
+        if unset.non_limit_options():
+            raise ValueError(f"defaults may contain only queue limits, not {', '.join(unset.non_limit_options())}")
         if queue_type or arguments:
             definition = build_definition(queue_type, arguments, requested, unset)
             request = queues_pb2.DefineQueueRequest(

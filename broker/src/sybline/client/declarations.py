@@ -82,7 +82,7 @@ def plan_declaration(
     DeclareQueue.
     """
     fields: dict[str, Any] = {"name": name, "routing_keys": keys, "dead_letters": dead_letters}
-    if options.features():
+    if options.non_limit_options():
         return "Queues.DeclareQueue", queues_pb2.DeclareQueueRequest(**fields, options=options.specified())
     return "Queues.CreateQueue", queues_pb2.CreateQueueRequest(**fields, **options.to_request(defaults))
 
@@ -94,7 +94,7 @@ async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_
         InvalidOption: a limit has no meaning for this queue.
     """
     queue: queues_pb2.Queue
-    if options.features():
+    if options.non_limit_options():
         change = queues_pb2.ConfigureQueueRequest(name=name, options=options.specified())
         queue = (await call("Queues.ConfigureQueue", change)).queue
         return queue
@@ -147,7 +147,7 @@ async def _create_with_legacy_fallback(
         await call(method, request)
         return
     except BrokerError as error:
-        named = {option for option, value in options.specified().items() if value} | options.features().keys()
+        named = {option for option, value in options.specified().items() if value} | options.non_limit_options().keys()
         if error.reason not in ("UNIMPLEMENTED", "QUEUE_EXISTS") or not named <= _ORIGINAL_OPTIONS:
             raise
         conflict = error if error.reason == "QUEUE_EXISTS" else None

@@ -63,7 +63,7 @@ class LiveSettings:
         source = loaded.source
         self.has_file = source.file is not None
         self._watched = WatchedFiles(source.read, source.load, self._log_rejection)
-        self._watched.adopt(loaded.content, loaded)
+        self._watched.set_current(loaded.content, loaded)
         self._on_change = on_change
         self._pause = Pause()
         self.effective = loaded.settings
@@ -86,12 +86,12 @@ class LiveSettings:
     @property
     def reloads(self) -> int:
         """Return how often a changed file was applied."""
-        return self._watched.replaced
+        return self._watched.successful_reloads
 
     @property
     def refusals(self) -> int:
         """Return how often a changed file was rejected."""
-        return self._watched.refused
+        return self._watched.failed_reloads
 
     async def watch_file(self) -> None:
         """Poll the file until cancelled."""

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from sybline.console.troubles import (
     REJECTED_WITHIN_S,
+    QueueProblem,
     Trend,
-    Trouble,
     count_rejected,
     describe_delivery_throttle,
-    find_troubles,
+    find_queue_problems,
 )
 from sybline.v1 import queues_pb2 as pb
 
@@ -118,18 +118,18 @@ class History:
             "troubles": [each._asdict() for each in troubles],
         }
 
-    def troubles(self, queue: pb.Queue) -> list[Trouble]:
+    def troubles(self, queue: pb.Queue) -> list[QueueProblem]:
         """Return the problems of a sampled queue, taking its recent trend into account."""
         known = self._queues[queue.name]
         if not known.rates_in:
-            return find_troubles(queue)
+            return find_queue_problems(queue)
         trend = Trend(
             ready_before=int(known.ready[-min(_TREND, len(known.ready))]),
             rate_in=known.rates_in[-1],
             rate_out=known.rates_out[-1],
             has_rejected=known.at_s - known.rejected_at_s <= REJECTED_WITHIN_S,
         )
-        return find_troubles(queue, trend)
+        return find_queue_problems(queue, trend)
 
     def time_series(self, name: str) -> Series:
         """Return a queue's ready counts and in/out rates, oldest first. The rates begin one sample later."""

@@ -23,7 +23,7 @@ _BACKLOG_MIN: Final = 1_000  # ready messages; a smaller queue is not reported a
 _GROWTH_MIN: Final = 1.1  # times as many ready messages as a minute ago
 
 
-class TroubleKind(StrEnum):
+class QueueProblemKind(StrEnum):
     """Why a queue needs attention. The most severe reason is first."""
 
     FULL = "full"
@@ -40,13 +40,13 @@ class TroubleKind(StrEnum):
     DEAD_LETTERS = "dead letters"
 
 
-_RANKS: Final = {kind: rank for rank, kind in enumerate(TroubleKind)}
+_RANKS: Final = {kind: rank for rank, kind in enumerate(QueueProblemKind)}
 
 
-class Trouble(NamedTuple):
+class QueueProblem(NamedTuple):
     """A problem of a queue: its kind, and a description with numbers."""
 
-    kind: TroubleKind
+    kind: QueueProblemKind
     text: str
 
 
@@ -59,14 +59,14 @@ class Trend(NamedTuple):
     has_rejected: bool  # The counter rose within REJECTED_WITHIN_S. Older members do not report the time of that.
 
 
-def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
+def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[QueueProblem]:
     """Return all reasons why a queue needs attention, the most severe first.
 
     Args:
         queue: The queue as GetQueue or ListQueues returned it.
         trend: Its recent history. Without one, growth is not detected.
     """
-    found = (*_capacity_troubles(queue, trend), *_retention_troubles(queue), *_consumer_troubles(queue, trend))
+    found = (*_capacity_problems(queue, trend), *_retention_problems(queue), *_consumer_problems(queue, trend))
     return sorted(found, key=lambda each: _RANKS[each.kind])
 
 
@@ -91,7 +91,7 @@ def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
     return [f"{name}: {used:,} of {most:,}" for name, used, most in usage if used >= most * ALMOST_FULL]
 
 
-def severity_sort_key(kinds: Iterable[TroubleKind]) -> int:
+def severity_sort_key(kinds: Iterable[QueueProblemKind]) -> int:
     """Return a sort key that puts queues with the most severe trouble first, and those without any last."""
     return min((_RANKS[kind] for kind in kinds), default=len(_RANKS))
 
@@ -101,7 +101,7 @@ def count_rejected(queue: pb.Queue) -> int:
     return sum(count for reason, count in queue.totals.refused.items() if reason != SKIPPED)
 
 
-def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
+def _capacity_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueueProblem]:
     limits, options, counts = queue.limits, queue.options, queue.counts
     if queue.HasField("effective_options"):
         options = queue.effective_options
@@ -117,23 +117,25 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
     else:
         holds = f"It holds {messages:,} of {format_count(limits.messages, 'message')}."
     if queue.stream.held:
-        yield Trouble(TroubleKind.FULL, "Disk space is low, so this stream may not grow. Lower its retention.")
+        yield QueueProblem(
+            QueueProblemKind.FULL, "Disk space is low, so this stream may not grow. Lower its retention."
+        )
     elif fill >= 1:
-        yield Trouble(TroubleKind.FULL, holds)
+        yield QueueProblem(QueueProblemKind.FULL, holds)
     rejected = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min"
     if 0 < counts.last_vhost_full_ms_ago <= REJECTED_WITHIN_S * 1000:
-        yield Trouble(TroubleKind.REJECTING, f"{rejected} because its virtual host was full.")
+        yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} because its virtual host was full.")
     elif 0 < counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
         total = format_count(count_rejected(queue), "message")
-        yield Trouble(TroubleKind.REJECTING, f"{rejected} ({total} since it was created).")
+        yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} ({total} since it was created).")
     if ALMOST_FULL <= fill < 1:
-        yield Trouble(TroubleKind.ALMOST_FULL, holds)
+        yield QueueProblem(QueueProblemKind.ALMOST_FULL, holds)
 
 
-def _retention_troubles(queue: pb.Queue) -> Iterator[Trouble]:
+def _retention_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
     if queue.expiry_suspended:
         text = "A restore has suspended its TTL, expiry and retention, until `sybline expiry resume`."
-        yield Trouble(TroubleKind.EXPIRY_SUSPENDED, text)
+        yield QueueProblem(QueueProblemKind.EXPIRY_SUSPENDED, text)
     pending, reader = queue.stream.pending_deletion, queue.stream.slowest_reader
     if pending.messages:
         messages = format_count(pending.messages, "message")
@@ -141,33 +143,37 @@ def _retention_troubles(queue: pb.Queue) -> Iterator[Trouble]:
             text = f"Its lowered retention deletes {messages} within {max(1, -(-pending.left_ms // 60_000))} min."
         else:
             text = f"Headers now count toward its retention, which deletes {messages} if space runs low."
-        yield Trouble(TroubleKind.PENDING_DELETION, f"{text} Raise the retention to prevent that.")
+        yield QueueProblem(QueueProblemKind.PENDING_DELETION, f"{text} Raise the retention to prevent that.")
     if reader.missed:
         text = (
             f"Retention has deleted {format_count(reader.missed, 'message')} that reader {reader.name} had not acked."
         )
-        yield Trouble(TroubleKind.READER_OVERTAKEN, text)
+        yield QueueProblem(QueueProblemKind.READER_OVERTAKEN, text)
     elif reader.retention_percent >= READER_LAG_PERCENT:
         text = f"Reader {reader.name} lags by {format_count(reader.lag, 'message')}, or {reader.retention_percent}%"
-        yield Trouble(TroubleKind.READER_LAGS, f"{text} of the retention.")
+        yield QueueProblem(QueueProblemKind.READER_LAGS, f"{text} of the retention.")
 
 
-def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
+def _consumer_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueueProblem]:
     ready, unacked_ms = queue.counts.ready, queue.counts.oldest_unacked_ms
     if unacked_ms >= UNACKED_S * 1000:
         text = f"A message has been unacked for {unacked_ms // 60_000} min; its consumer may hang."
-        yield Trouble(TroubleKind.OLD_UNACKED, text)
+        yield QueueProblem(QueueProblemKind.OLD_UNACKED, text)
     if queue.flow.paused_ms >= LONG_PAUSE_S * 1000:
-        yield Trouble(TroubleKind.LONG_PAUSE, f"It has been paused for {queue.flow.paused_ms // 3_600_000} h.")
+        yield QueueProblem(
+            QueueProblemKind.LONG_PAUSE, f"It has been paused for {queue.flow.paused_ms // 3_600_000} h."
+        )
     if not ready:
         return
     # Only a built-in dead-letter queue has no routing key. Any queue can get dead letters through an exchange.
     if not queue.routing_keys or (queue.counts.dead_letters >= ready and not queue.counts.consumers):
         text = f"{format_count(ready, 'message')} to inspect, and then to redrive or delete."
-        yield Trouble(TroubleKind.DEAD_LETTERS, text)
+        yield QueueProblem(QueueProblemKind.DEAD_LETTERS, text)
     elif queue.flow.paused_ms:
         return
     elif not (queue.counts.consumers or queue.flow.held_by):  # Consumers that get nothing are not counted.
-        yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
+        yield QueueProblem(QueueProblemKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
-        yield Trouble(TroubleKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out.")
+        yield QueueProblem(
+            QueueProblemKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out."
+        )

@@ -29,7 +29,7 @@ from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.vhosts.names import QueueKey, name_of
 from sybline.util.binary import NUMBERS
-from sybline.util.ranges import parts_outside
+from sybline.util.ranges import subranges_not_in_set
 
 DISK_S: Final = LEASE_MS / 1000  # A consumer's timeout for reading the bodies of a lease; then they are requeued.
 REPAIR_S: Final = 5.0  # How long a call waits for the repair of a body. Its client then tries another member.
@@ -210,7 +210,7 @@ class BodyReader:
         found = [] if entry is None else list(entry.rows(part))
         if sum([row.count for row in found]) < count:
             present = [(start := position + row.position - first_id, start + row.count) for row in found]
-            gaps = parts_outside(present, position, position + count)
+            gaps = subranges_not_in_set(present, position, position + count)
             if any(self._machine().live_bodies(*gap, 1).positions for gap in gaps):
                 return None
         return found

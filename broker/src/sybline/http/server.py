@@ -31,7 +31,7 @@ from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 from sybline.util.fail_stop import Die, end_process, supervise
 from sybline.util.port_slots import PortSlot, PortUsage
 from sybline.util.tasks import retrieve_exception
-from sybline.util.turn_budget import Lane
+from sybline.util.turn_budget import ConnectionWorkQueue
 
 log = structlog.get_logger(__name__)
 
@@ -215,7 +215,7 @@ class HttpServer:
         self._purpose = purpose
         self._capacity = capacity
         self._tls = tls
-        self._lane = Lane()
+        self._lane = ConnectionWorkQueue()
         self._config = uvicorn.Config(
             app,
             http="h11",

@@ -289,22 +289,22 @@ class QueueOptions:
         """Return those of max_messages, max_bytes and max_attempts that are specified, by name."""
         return {each.name: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
 
-    def features(self) -> dict[str, Any]:
+    def non_limit_options(self) -> dict[str, Any]:
         """Return the specified options other than max_messages, max_bytes and max_attempts, by name.
 
         Release 0.2.0 supports only those three limits.
         """
         return {each.name: value for each in FEATURE_FIELDS if (value := getattr(self, each.name)) is not None}
 
-    def custom_features(self) -> dict[str, Any]:
+    def non_default_non_limit_options(self) -> dict[str, Any]:
         """Return the options that differ from their defaults, except max_messages, max_bytes and max_attempts."""
-        return {name: value for name, value in self.features().items() if value != _FEATURE_DEFAULTS[name]}
+        return {name: value for name, value in self.non_limit_options().items() if value != _FEATURE_DEFAULTS[name]}
 
     def with_defaults(self, defaults: "QueueOptions") -> "QueueOptions":
         """Return these options, with the unspecified ones taken from `defaults`."""
         return replace(defaults, **self.specified())
 
-    def completed(self) -> "QueueOptions":
+    def with_builtin_defaults(self) -> "QueueOptions":
         """Return a copy with built-in defaults filled in, except for max_messages, max_bytes and max_attempts."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
@@ -350,18 +350,18 @@ class QueueOptions:
         return cls(**values)
 
     @classmethod
-    def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
+    def from_definitions_entry(cls, values: Mapping[str, Any]) -> "QueueOptions":
         """Parse a queue's options from a definitions file, where limits have other names, such as `deliveries`."""
         named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
-    def to_keys(self) -> dict[str, Any]:
+    def to_definitions_entry(self) -> dict[str, Any]:
         """Return the options as an entry of a definitions file.
 
         Non-limit options at their default are omitted, so that release 0.2.0 can read the entry.
         """
         by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
-        return by_key | self.custom_features()
+        return by_key | self.non_default_non_limit_options()
 
     # --- protos ---
     @classmethod
@@ -380,14 +380,14 @@ class QueueOptions:
     @classmethod
     def from_queue(cls, queue: Any) -> "QueueOptions":
         """Return all options of the proto message Queue. Members of release 0.2.0 send only its limits."""
-        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).completed()
+        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).with_builtin_defaults()
 
     @classmethod
     def effective_of(cls, queue: Any) -> "QueueOptions":
         """Return the effective options of a Queue proto, after the matching policies are applied."""
         if not queue.HasField("effective_options"):
             return cls.from_queue(queue)
-        return cls.from_proto(queue.effective_options).completed()
+        return cls.from_proto(queue.effective_options).with_builtin_defaults()
 
     def to_limits(self) -> dict[str, Any]:
         """Return the fields of the proto message QueueLimits."""
@@ -413,8 +413,8 @@ class QueueOptions:
         return cls(**values)
 
     @classmethod
-    def from_features(cls, features: object) -> "QueueOptions":
-        """Return the options in a QueueFeatures."""
+    def from_stored_non_limit_options(cls, features: object) -> "QueueOptions":
+        """Convert the state machine's stored options: all but max_messages, max_bytes and max_attempts."""
         return cls(**{each.name: getattr(features, each.name) for each in FEATURE_FIELDS})
 
     def to_stored(self) -> dict[str, Any]:
@@ -461,4 +461,4 @@ FLOW_OPTIONS: Final = ("paused", *RATE_OPTIONS, "max_unacked", "group_max_unacke
 LIMITS: Final = tuple(each for each in FIELDS if isinstance(each, Limit))
 FEATURE_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
 _FEATURE_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in FEATURE_FIELDS}
-DEFAULTS: Final = QueueOptions.from_settings({}).completed()
+DEFAULTS: Final = QueueOptions.from_settings({}).with_builtin_defaults()

@@ -38,7 +38,7 @@ from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.versions import required_state_version
 from sybline.storage.data_directory import is_initialised
 from sybline.storage.journal import COMMAND, DamagePolicy, Entry, Journal
-from sybline.util.fail_stop import Die, FailStopEdge, end_process
+from sybline.util.fail_stop import Die, ExitOnError, end_process
 
 __all__ = ["Member", "MemberSettings"]
 
@@ -56,7 +56,7 @@ class Member(ReplicatedLog):
         self._clock = clock
         self._on_note = on_note
         self._observer = observer
-        self._edge = FailStopEdge(die, describe=self._describe_entry_being_applied)
+        self._edge = ExitOnError(die, describe=self._describe_entry_being_applied)
         self._engine: Engine | None = None
         self._applied_hooks: list[Callable[[], None]] = []
         self._commit_waiters: list[Callable[[], bool]] = []

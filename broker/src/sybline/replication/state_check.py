@@ -157,7 +157,7 @@ class StateCheck:
 
     def _broadcast(self, message: DigestRequest | DigestReport) -> None:
         for peer in self._node.others:
-            if self._wire.known_state_version(peer) >= versions.INTEGRITY_CHECKS:
+            if self._wire.max_supported_state_version(peer) >= versions.INTEGRITY_CHECKS:
                 send_message(self._wire, peer, message)
 
     def _end_round(self) -> None:

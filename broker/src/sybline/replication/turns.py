@@ -8,15 +8,15 @@ from collections.abc import Callable
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 
 EARLIER_S = 0.001  # a timer is rescheduled only if it would fire this much too late
 
 
-class TurnScheduler:
-    """Calls `run`, which is `Engine.run_turn`, after each `wake`, and at the time that the last run returned."""
+class IterationScheduler:
+    """Calls `run`, which is `Engine.run_iteration`, after each `wake`, and at the time that the last run returned."""
 
-    def __init__(self, *, clock: Clock, edge: FailStopEdge, run: Callable[[float], float]) -> None:
+    def __init__(self, *, clock: Clock, edge: ExitOnError, run: Callable[[float], float]) -> None:
         self._loop = asyncio.get_running_loop()
         self._clock = clock
         self._edge = edge
@@ -30,7 +30,7 @@ class TurnScheduler:
     def wake(self) -> None:
         """Schedule a run with `call_soon`, unless one is already scheduled."""
         if self._soon is None and not self._stopped:
-            self._soon = self._loop.call_soon(self._run_turn)
+            self._soon = self._loop.call_soon(self._run_iteration)
 
     def stop(self) -> None:
         """Cancel all scheduled runs."""
@@ -42,9 +42,9 @@ class TurnScheduler:
     def _on_timer(self) -> None:
         self._timer = None
         self._timer_s = float("inf")
-        self._run_turn()
+        self._run_iteration()
 
-    def _run_turn(self) -> None:
+    def _run_iteration(self) -> None:
         self._soon = None
         if self._stopped or self._edge.is_broken:
             return

@@ -142,7 +142,7 @@ def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:
 
 
 def _describe_non_limit_options(features: QueueFeatures | None) -> dict[str, object]:
-    return {} if features is None else QueueOptions.from_features(features).specified()
+    return {} if features is None else QueueOptions.from_stored_non_limit_options(features).specified()
 
 
 def audit_password_hashes(call: Call, usernames: Sequence[str]) -> None:

@@ -126,7 +126,7 @@ class Credentials:
     async def _match_password_variants(
         self, call: Call, username: str, password: str, stored: Credential | None
     ) -> str | None:
-        await UNDER_WAY.wait_for_turn()
+        await UNDER_WAY.wait_for_loop_budget()
         if stored is not None and stored.previous is None and rabbitmq_hashes.is_rabbitmq_hash(stored.password):
             return await self._match_imported_hash(call, password, stored)
         for meant in self.list_password_variants(password):

@@ -118,7 +118,7 @@ class QueueDeclarations:
 
     async def _redeclare(self, queue: QueueStats, key: str, request: QueueRequest) -> AnyReply:
         """Propose a redeclaration with all options, because a temporary queue may be gone when it is applied."""
-        declared, wanted = queue.declared, request.options.features()
+        declared, wanted = queue.declared, request.options.non_limit_options()
         if request.queue_type and (difference := compare_arguments(queue, request)):
             return _queue_exists_reply(queue, difference)
         candidates = ((declared.own, declared.definition), (declared.original_options, declared.original))

@@ -187,7 +187,7 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
     assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
     if dead_letters.can_unpark(state, queue):
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
-    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.lanes_not_waiting_behind_others():
+    for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.fifos_not_waiting_behind_others():
         first = queue.parked.first(route)
         assert first is not None
         assert set(awaited) <= set(causes)

@@ -154,7 +154,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.EndGracePeriods: streams.decide_end_grace_periods,
     commands.PutVhost: vhosts.decide_put_vhost,
     commands.DeleteVhost: vhosts.decide_delete_vhost,
-    commands.SetClaim: vhosts.decide_set_claim,
+    commands.SetClaim: vhosts.decide_set_owner,
     commands.PutPolicy: policy_admin.decide_put_policy,
     commands.DeletePolicy: policy_admin.decide_delete_policy,
     commands.BootstrapAdmin: accounts.decide_bootstrap_admin,

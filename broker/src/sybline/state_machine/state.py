@@ -190,7 +190,7 @@ class State:
         self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
 
     def vhost_name(self, number: int) -> str | None:
-        """Return the name of a virtual host other than the default one, or None if there is none."""
+        """Return the name of the virtual host with this number ("" for the default), or None if there is none."""
         return self.vhosts[number].name if number in self.vhosts else None
 
     def vhost_of(self, caller: Caller) -> Vhost:
@@ -234,7 +234,7 @@ class State:
         return queue
 
     def index_queue(self, queue: Queue) -> None:
-        """Add a new or loaded queue to the tables."""
+        """Index a queue by name, key and number, and add its bytes to its virtual host's usage."""
         vhost = self.vhosts[queue.vhost]
         vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
         if queue.history is not None:

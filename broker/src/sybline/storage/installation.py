@@ -125,7 +125,7 @@ class Installation:
         if self._header is None:
             rest = self._consume_header_bytes(data)
         while rest:
-            rest = self._write_file_part(rest)
+            rest = self._write_to_current_file(rest)
         if self.received == self.total_bytes and self.base != NO_ENTRY:
             self._reused = self._own_files(self.base)
 
@@ -168,7 +168,7 @@ class Installation:
             self._file, self._at = self._files.create(path), 0
             self._begun.append(path)
 
-    def _write_file_part(self, data: bytes) -> bytes:
+    def _write_to_current_file(self, data: bytes) -> bytes:
         """Write to the current file, and return the bytes that belong to the next one."""
         while self._left == 0 and self._file is not None:
             self._next_file()

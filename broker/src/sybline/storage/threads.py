@@ -22,7 +22,7 @@ from sybline.clock import Clock
 from sybline.errors import FailStop
 from sybline.storage.journal import Journal
 from sybline.storage.log.segment_reader import Span, read_cost_bytes
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 
 QUICK_S: Final = 0.001  # how long the loop blocks for a fast disk
 
@@ -53,7 +53,7 @@ class _Work:
 class Worker:
     """One thread that runs its jobs in order."""
 
-    def __init__(self, name: str, *, edge: FailStopEdge, clock: Clock, then: Callable[[], None]) -> None:
+    def __init__(self, name: str, *, edge: ExitOnError, clock: Clock, then: Callable[[], None]) -> None:
         """This must be called on the event loop. `then` runs on the loop after each job."""
         self._loop = asyncio.get_running_loop()
         self._edge = edge
@@ -131,7 +131,7 @@ class Worker:
 class LoopWatchdog:
     """Stops the member if an fsync blocks the event loop for too long, so that it does not hang silently."""
 
-    def __init__(self, edge: FailStopEdge) -> None:
+    def __init__(self, edge: ExitOnError) -> None:
         self._edge = edge
         self._pool = ThreadPoolExecutor(1, "loop-watch")
 
@@ -169,7 +169,7 @@ class StorageThreads:
         journal: Journal,
         *,
         clock: Clock,
-        edge: FailStopEdge,
+        edge: ExitOnError,
         synced: Callable[[], None],
         written: Callable[[], None],
     ) -> None:

@@ -43,11 +43,11 @@ class TlsSource(Protocol):
         """The certificates in use."""
 
     @property
-    def replaced(self) -> int:
+    def successful_reloads(self) -> int:
         """How often changed files were loaded."""
 
     @property
-    def refused(self) -> int:
+    def failed_reloads(self) -> int:
         """How often changed files were rejected."""
 
 
@@ -77,8 +77,8 @@ def render_tls_metrics(sources: Sequence[TlsSource]) -> str:
         (
             render_family(_CERTIFICATE, [_expiry_sample(*row) for row in shown]),
             render_family(_TRUSTED, dict(_expiry_sample(*row) for row in trusted).items()),
-            render_family(_REPLACED, [(label_text(usage=s.name), s.replaced) for s in sources]),
-            render_family(_REFUSED, [(label_text(usage=s.name), s.refused) for s in sources]),
+            render_family(_REPLACED, [(label_text(usage=s.name), s.successful_reloads) for s in sources]),
+            render_family(_REFUSED, [(label_text(usage=s.name), s.failed_reloads) for s in sources]),
         )
     )
 

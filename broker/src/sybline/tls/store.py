@@ -35,14 +35,14 @@ class TlsStore:
         return self._watched.current
 
     @property
-    def replaced(self) -> int:
+    def successful_reloads(self) -> int:
         """Return how many times changed TLS files were reloaded successfully."""
-        return self._watched.replaced
+        return self._watched.successful_reloads
 
     @property
-    def refused(self) -> int:
+    def failed_reloads(self) -> int:
         """Return how often changed files were rejected."""
-        return self._watched.refused
+        return self._watched.failed_reloads
 
     @property
     def expires_in_s(self) -> float:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, cast
 
 from sybline import limits
-from sybline.util.turn_budget import UNDER_WAY, Lane
+from sybline.util.turn_budget import UNDER_WAY, ConnectionWorkQueue
 
 # The most plaintext in a record. OpenSSL gets no more at a time, because its buffers never shrink.
 RECORD_BYTES: Final = 16 * limits.KIB
@@ -21,7 +21,7 @@ RECORD_BYTES: Final = 16 * limits.KIB
 class TlsStream:
     """Encrypts and decrypts the bytes of one socket."""
 
-    def __init__(self, context: ssl.SSLContext, transport: asyncio.Transport, lane: Lane) -> None:
+    def __init__(self, context: ssl.SSLContext, transport: asyncio.Transport, lane: ConnectionWorkQueue) -> None:
         self._transport = transport
         self._lane = lane
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -116,7 +116,7 @@ class _TlsTransport(asyncio.Protocol, asyncio.Transport):
     _transport: asyncio.Transport  # These exist once the socket is attached.
     _tls: TlsStream
 
-    def __init__(self, protocol: asyncio.Protocol, context: ssl.SSLContext, lane: Lane) -> None:
+    def __init__(self, protocol: asyncio.Protocol, context: ssl.SSLContext, lane: ConnectionWorkQueue) -> None:
         self._protocol = protocol
         self._context = context
         self._lane = lane
@@ -204,7 +204,12 @@ class _TlsTransport(asyncio.Protocol, asyncio.Transport):
 
 
 async def attach_protocol(
-    accepted: socket.socket, protocol: asyncio.Protocol, tls: ssl.SSLContext | None, lane: Lane, *, timeout_s: float
+    accepted: socket.socket,
+    protocol: asyncio.Protocol,
+    tls: ssl.SSLContext | None,
+    lane: ConnectionWorkQueue,
+    *,
+    timeout_s: float,
 ) -> None:
     """Connect a protocol to an accepted socket, after the TLS handshake if there is one.
 

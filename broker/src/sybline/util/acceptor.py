@@ -9,7 +9,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
-from sybline.util.turn_budget import Lane
+from sybline.util.turn_budget import ConnectionWorkQueue
 
 LISTEN_BACKLOG: Final = 64
 CLIENT_BACKLOG: Final = 8_192  # The clients of a failed member arrive together. The kernel may allow fewer.
@@ -52,7 +52,7 @@ class Acceptor:
         accepted: Callable[[socket.socket], None],
         failed: Callable[[OSError], None],
         has_room: Callable[[], bool] = lambda: True,
-        lane: Lane | None = None,
+        lane: ConnectionWorkQueue | None = None,
     ) -> None:
         """Start accepting. `accepted` receives each connection and must close it.
 

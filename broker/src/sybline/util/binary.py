@@ -56,7 +56,7 @@ def column_from_bytes(typecode: str, data: bytes) -> "array[int]":
 JOIN_BYTES: Final = 32 * 1024  # Copying a smaller buffer is faster than passing it to the kernel separately.
 
 
-def join_small_parts(parts: Sequence[bytes]) -> list[bytes]:
+def join_small_buffers(parts: Sequence[bytes]) -> list[bytes]:
     """Concatenate adjacent small buffers. Buffers of at least JOIN_BYTES are passed on without a copy."""
     if sum(map(len, parts)) < JOIN_BYTES:
         return [b"".join(parts)]

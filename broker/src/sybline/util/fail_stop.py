@@ -1,7 +1,7 @@
 """Fail-stop handling: an unexpected error ends the member's process (C-8).
 
 asyncio logs an error from a callback, even a FailStop, and carries on. So every replication callback runs inside a
-`FailStopEdge`, which exits instead. `supervise` does the same for a background task that must run until it is
+`ExitOnError`, which exits instead. `supervise` does the same for a background task that must run until it is
 cancelled: the process exits if the task raises or returns.
 """
 
@@ -37,7 +37,7 @@ def end_process(reason: str) -> None:
         os._exit(EXIT_CODE)
 
 
-class FailStopEdge:
+class ExitOnError:
     """A context manager that calls `die` to exit the process if its block raises.
 
     In tests `die` may return; `is_broken` then shows that a failure occurred.

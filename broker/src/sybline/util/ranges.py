@@ -18,15 +18,15 @@ def join_ranges(ranges: Iterable[Range]) -> tuple[Range, ...]:
     return tuple(joined)
 
 
-def parts_inside(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
+def subranges_in_set(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
     """Yield the parts of [start, end) that are in the set."""
     for first, stop in ranges[bisect_right(ranges, start, key=itemgetter(1)) : bisect_left(ranges, (end, 0))]:
         yield max(first, start), min(stop, end)
 
 
-def parts_outside(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
+def subranges_not_in_set(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
     """Yield the parts of [start, end) that are not in the set."""
-    for first, stop in (*parts_inside(ranges, start, end), (end, end)):
+    for first, stop in (*subranges_in_set(ranges, start, end), (end, end)):
         if start < first:
             yield start, first
         start = stop

@@ -22,7 +22,7 @@ _DELAY_MEMORY_S: Final = 10.0
 Step = Callable[[], None]
 
 
-class Lane:
+class ConnectionWorkQueue:
     """A FIFO of one listener's deferred connection work ("steps"): accepts, handshakes and logins.
 
     Lanes run round-robin, so a burst on one port cannot starve another. The length is bounded: each connection has at
@@ -38,7 +38,7 @@ class Lane:
         return self._delay_s if time.perf_counter() - self._delayed_at_s < _DELAY_MEMORY_S else 0.0
 
     def record_delay(self, since_s: float) -> None:
-        """Record the queueing delay of a step that was enqueued at `since_s`. Only `_TurnBudget` calls this."""
+        """Record the queueing delay of a step enqueued at `since_s`. Only `_LoopIterationBudget` calls this."""
         if (now_s := time.perf_counter()) - since_s > self.delay_s:
             self._delay_s, self._delayed_at_s = now_s - since_s, now_s
 
@@ -46,10 +46,10 @@ class Lane:
         """Run `step` now if this event loop iteration has time budget left, and otherwise in a later iteration."""
         loop = asyncio.get_running_loop()
         if (budget := _BUDGETS.get(loop)) is None:
-            budget = _BUDGETS[loop] = _TurnBudget()
+            budget = _BUDGETS[loop] = _LoopIterationBudget()
         budget.run(self, step)
 
-    async def wait_for_turn(self) -> None:
+    async def wait_for_loop_budget(self) -> None:
         """Wait until an event loop iteration has time budget left. The caller's next work counts against it."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.run(partial(_wake, turn))
@@ -57,7 +57,7 @@ class Lane:
 
 
 # The later steps of a handshake, and logins. Behind all new arrivals, no client would finish before its timeout.
-UNDER_WAY: Final = Lane()
+UNDER_WAY: Final = ConnectionWorkQueue()
 
 
 def _wake(turn: "asyncio.Future[None]") -> None:
@@ -65,16 +65,16 @@ def _wake(turn: "asyncio.Future[None]") -> None:
         turn.set_result(None)
 
 
-class _TurnBudget:
+class _LoopIterationBudget:
     """Runs the steps of all lanes on one event loop, within the time and step limits of each turn."""
 
     def __init__(self) -> None:
         self._spent_s = self._began_s = self._others_s = 0.0
         self._steps = 0
         # Each step has the time since which it waits. The lane whose turn is next comes first.
-        self._waiting: OrderedDict[Lane, deque[tuple[float, Step]]] = OrderedDict()
+        self._waiting: OrderedDict[ConnectionWorkQueue, deque[tuple[float, Step]]] = OrderedDict()
 
-    def run(self, lane: Lane, step: Step) -> None:
+    def run(self, lane: ConnectionWorkQueue, step: Step) -> None:
         if self._waiting or self._is_spent:
             self._waiting.setdefault(lane, deque()).append((time.perf_counter(), step))
         else:
@@ -88,19 +88,19 @@ class _TurnBudget:
     def _run_and_charge(self, step: Step) -> None:
         began_s = time.perf_counter()
         if not self._steps:  # This precedes the step, so that the others still run if it raises.
-            asyncio.get_running_loop().call_soon(self._begin_turn)
+            asyncio.get_running_loop().call_soon(self._begin_iteration)
             self._began_s = began_s
         self._steps += 1
         step()
         self._spent_s += time.perf_counter() - began_s
 
-    def _begin_turn(self) -> None:
+    def _begin_iteration(self) -> None:
         self._others_s = time.perf_counter() - self._began_s - self._spent_s
         self._spent_s, self._steps = 0.0, 0
         while self._waiting and not self._is_spent:
-            self._run_lane_steps(*next(iter(self._waiting.items())))
+            self._run_queued_steps(*next(iter(self._waiting.items())))
 
-    def _run_lane_steps(self, lane: Lane, steps: deque[tuple[float, Step]]) -> None:
+    def _run_queued_steps(self, lane: ConnectionWorkQueue, steps: deque[tuple[float, Step]]) -> None:
         self._waiting.move_to_end(lane)
         until_s = self._spent_s + _SLICE_S
         while steps and self._spent_s < until_s and not self._is_spent:
@@ -111,4 +111,4 @@ class _TurnBudget:
             self._run_and_charge(step)
 
 
-_BUDGETS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _TurnBudget]] = WeakKeyDictionary()
+_BUDGETS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopIterationBudget]] = WeakKeyDictionary()

@@ -18,7 +18,7 @@ class InvalidContentError(Exception):
 class WatchedFiles(Generic[Content, Made]):
     """Builds an object from the content of files, and rebuilds it when they change.
 
-    Call `load` or `adopt` before anything else.
+    Call `load` or `set_current` before anything else.
     """
 
     def __init__(
@@ -34,8 +34,8 @@ class WatchedFiles(Generic[Content, Made]):
         self._made: Made | None = None
         self._used: Content | None = None  # The content from which `made` was built.
         self.refusal: InvalidContentError | None = None  # Why the current content was rejected.
-        self.replaced = 0  # The number of successful reloads.
-        self.refused = 0  # The number of distinct rejections.
+        self.successful_reloads = 0  # The number of successful reloads.
+        self.failed_reloads = 0  # The number of distinct rejections.
 
     @property
     def current(self) -> Made:
@@ -50,9 +50,9 @@ class WatchedFiles(Generic[Content, Made]):
             InvalidContentError: the content cannot be used.
         """
         content = self._read()
-        self.adopt(content, self._make(content))
+        self.set_current(content, self._make(content))
 
-    def adopt(self, content: Content, made: Made) -> None:
+    def set_current(self, content: Content, made: Made) -> None:
         """Make `made` the current object, given the file `content` from which the caller has built it."""
         self._made, self._used, self.refusal = made, content, None
 
@@ -81,8 +81,8 @@ class WatchedFiles(Generic[Content, Made]):
             return False
         if not self._is_unchanged(content):
             return False
-        self.adopt(content, made)
-        self.replaced += 1
+        self.set_current(content, made)
+        self.successful_reloads += 1
         return True
 
     def _is_unchanged(self, content: Content) -> bool:
@@ -95,5 +95,5 @@ class WatchedFiles(Generic[Content, Made]):
         if self.refusal is not None and str(error) == str(self.refusal):
             return
         self.refusal = error
-        self.refused += 1
+        self.failed_reloads += 1
         self._on_refused(error)

@@ -10,8 +10,8 @@ from sybline_operator.resource.metadata import (
 )
 from sybline_operator.resource.part import (
     Duration,
-    Part,
     Positive,
+    SchemaModel,
     SecretKeyRef,
     TimeZone,
 )
@@ -64,7 +64,7 @@ class JobTemplate(PodMetadata):
     )
 
 
-class S3(Part):
+class S3(SchemaModel):
     """A location in S3, and how to reach it."""
 
     url: str = field(
@@ -103,7 +103,7 @@ class S3(Part):
     )
 
 
-class Backup(Part):
+class Backup(SchemaModel):
     """Where and when the cluster is backed up."""
 
     s3: S3 = field("Where backups are stored.")
@@ -150,7 +150,7 @@ class Backup(Part):
     resources: Json = field("Compute resources of the Jobs, unless jobTemplate has some.", {}, shape=Resources)
 
 
-class RestoreSource(Part):
+class RestoreSource(SchemaModel):
     """The backup from which a new cluster is restored."""
 
     s3: S3 | None = field("Where the backup is stored. Defaults to backup.s3.", None)
@@ -183,7 +183,7 @@ class RestoreSource(Part):
     )
 
 
-class Bootstrap(Part):
+class Bootstrap(SchemaModel):
     """The `spec.bootstrap` section, which optionally restores a new cluster from a backup."""
 
     source: RestoreSource | None = field(
@@ -194,13 +194,13 @@ class Bootstrap(Part):
     )
 
 
-class BackupClusterRef(Part):
+class BackupClusterRef(SchemaModel):
     """The cluster of a SyblineBackup."""
 
     name: str = field("Name of the cluster.", max_length=52, pattern="^[a-z]([-a-z0-9]*[a-z0-9])?$")
 
 
-class BackupSpec(Part):
+class BackupSpec(SchemaModel):
     """The spec of a SyblineBackup."""
 
     cluster: BackupClusterRef = field("The SyblineCluster, which must be in the same namespace.")

@@ -4,7 +4,7 @@ from typing import Annotated, Final, Literal
 
 from sybline.exchange_kinds import HASH_PROPERTIES
 from sybline_operator.json_object import Json
-from sybline_operator.resource.part import Int64, Name, Part
+from sybline_operator.resource.part import Int64, Name, SchemaModel
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.topology import BrokerObjectSpec, Bytes, OnDelete, VhostObjectSpec
 
@@ -30,7 +30,7 @@ def _immutable_rules(kind: str, *names: str) -> tuple[Rule, ...]:
     )
 
 
-class VhostLimits(Part):
+class VhostLimits(SchemaModel):
     """The limits of a virtual host."""
 
     max_connections: Count | None = field("Maximum number of AMQP connections.", None)

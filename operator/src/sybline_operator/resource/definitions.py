@@ -11,7 +11,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.names import BACKUP_KIND, GROUP, KIND, VERSION, plural
 from sybline_operator.resource import claimed, statuses, topology
 from sybline_operator.resource.backup import BackupSpec
-from sybline_operator.resource.part import Part
+from sybline_operator.resource.part import SchemaModel
 from sybline_operator.resource.schema import Rule, schema_of
 from sybline_operator.resource.spec import ClusterSpec
 
@@ -24,8 +24,8 @@ class _Kind:
     name: str
     short_name: str
     description: str
-    spec: tuple[type[Part], str]  # The model and its description.
-    status: tuple[type[Part], str]
+    spec: tuple[type[SchemaModel], str]  # The model and its description.
+    status: tuple[type[SchemaModel], str]
     columns: Sequence[Json]  # What `kubectl get` prints before the age.
     rules: Sequence[Rule] = ()  # Those that need the name or the status.
     subresources: Json = field(default_factory=dict)  # Besides the status.
@@ -39,7 +39,7 @@ class _Kind:
             # For the chart's downgrade policy. Unlike a label, it is always replaced together with the fields.
             "title": f"{self.name} {_RELEASE}",
             "description": self.description,
-            **schema_of(Part, {"rules": self.rules}),
+            **schema_of(SchemaModel, {"rules": self.rules}),
             "required": ["spec"],
             "properties": {
                 "spec": {"description": about_spec, **schema_of(spec)},
@@ -101,7 +101,7 @@ _SAME_NAME: Final = _immutable_field_rule("name", "self.metadata.name", "it cann
 
 
 def _broker_object_kind(
-    name: str, short_name: str, noun: str, spec: type[Part], columns: Sequence[Json], rules: Sequence[Rule]
+    name: str, short_name: str, noun: str, spec: type[SchemaModel], columns: Sequence[Json], rules: Sequence[Rule]
 ) -> _Kind:
     return _Kind(
         name,

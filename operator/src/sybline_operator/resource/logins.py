@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Annotated, Final, Literal
 from urllib.parse import quote
 
-from sybline_operator.resource.part import Name, ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.part import Name, ObjectName, SchemaModel, SecretKeyRef
 from sybline_operator.resource.schema import Schema, field
 from sybline_operator.resource.sessions import CaRef, SecretValue
 
@@ -26,7 +26,7 @@ class ClientSecretRef(SecretKeyRef):
     key: ObjectName = field("Key of the client secret in the Secret.", "client-secret")
 
 
-class GroupRole(Part):
+class GroupRole(SchemaModel):
     """Maps an OIDC group claim value to a broker role."""
 
     group: Name = field("A value of the claim that rolesClaim names.")
@@ -39,7 +39,7 @@ class GroupRole(Part):
         return f"{quote(self.group)}={quote(self.role)}" + (f"@{quote(self.vhost)}" if self.vhost else "")
 
 
-class Oidc(Part):
+class Oidc(SchemaModel):
     """An OpenID Connect provider."""
 
     issuer: ClaimText = field("URL of the provider, exactly as in the claim iss.")
@@ -62,7 +62,7 @@ class Oidc(Part):
     roles: list[GroupRole] = field("The roles that groups stand for.", [], max_items=100)
 
 
-class ServiceAccounts(Part):
+class ServiceAccounts(SchemaModel):
     """Logins with the tokens of ServiceAccounts."""
 
     enabled: bool = field("Lets the pods of a SyblineUser's serviceAccountName log in with a projected token.", False)
@@ -74,7 +74,7 @@ class ServiceAccounts(Part):
     )
 
 
-class ConsoleOidc(Part):
+class ConsoleOidc(SchemaModel):
     """The console's OIDC client settings."""
 
     client_id: ClaimText = field("Client ID. Register the console's URL, with a trailing slash, as its redirect URI.")

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 from sybline_operator.names import INSTANCE_LABEL
 from sybline_operator.resource import pod_rules
-from sybline_operator.resource.part import Part
+from sybline_operator.resource.part import SchemaModel
 from sybline_operator.resource.schema import Rule, Schema, field
 
 _NAME: Final = r"[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
@@ -30,7 +30,7 @@ UserEntries = Annotated[Entries, Schema(rules=[_NOT_RESERVED])]
 LabelValue = Annotated[str, Schema(max_length=63, pattern="^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$")]
 
 
-class Metadata(Part):
+class Metadata(SchemaModel):
     """The user's labels and annotations."""
 
     labels: dict[str, str] = {}

@@ -39,7 +39,7 @@ Name = Annotated[str, Schema(max_length=255, pattern=r"^[^\x00-\x1f]+$")]  # Of 
 DnsLabel = Annotated[str, Schema(max_length=63, pattern="^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")]
 
 
-class Part(BaseModel):
+class SchemaModel(BaseModel):
     """The base model for a section of a spec or status. Keys are camelCase, and the CRD schema is derived from it."""
 
     # Some parts only describe a schema, so validators are built when they are first used.
@@ -49,13 +49,13 @@ class Part(BaseModel):
     rules: ClassVar[tuple[Rule, ...]] = ()
 
 
-class PartWithExtraFields(Part):
+class SchemaModelWithExtraFields(SchemaModel):
     """A spec section that allows extra Kubernetes fields, which the API server preserves without validation."""
 
     model_config = ConfigDict(extra="allow")
 
 
-class SecretKeyRef(Part):
+class SecretKeyRef(SchemaModel):
     """A reference to a key of a Secret in the same namespace. Subclasses define the default key."""
 
     name: ObjectName = field("Name of the Secret.")

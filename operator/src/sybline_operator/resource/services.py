@@ -3,13 +3,13 @@
 from typing import Annotated, ClassVar, Literal
 
 from sybline_operator.resource.metadata import UserEntries
-from sybline_operator.resource.part import ObjectName, Part
+from sybline_operator.resource.part import ObjectName, SchemaModel
 from sybline_operator.resource.schema import Rule, Schema, field
 
 Port = Annotated[int, Schema(minimum=1, maximum=65535)]
 
 
-class Service(Part):
+class Service(SchemaModel):
     """The settings of the client Service."""
 
     type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = field(
@@ -63,7 +63,7 @@ class Service(Part):
         return self.type != "ClusterIP" and not self.has_http_apis
 
 
-class NodePorts(Part):
+class NodePorts(SchemaModel):
     """Node ports, by the names of the Service's ports."""
 
     grpc: Port | None = field("Node port of gRPC.", None)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Final, Literal
 
 from sybline_operator.json_object import Json
-from sybline_operator.resource.part import ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.part import ObjectName, SchemaModel, SecretKeyRef
 from sybline_operator.resource.schema import Rule, Schema, field
 
 REDIS_DIRECTORY: Final = "/etc/sybline/redis"  # members find the values of the Secrets there, as files
@@ -25,7 +25,7 @@ class CaRef(SecretKeyRef):
     key: ObjectName = field("Key of the CAs in the Secret.", "ca.crt")
 
 
-class Redis(Part):
+class Redis(SchemaModel):
     """The connection to Redis."""
 
     mode: Literal["Single", "Sentinel", "Cluster"] = field(
@@ -82,7 +82,7 @@ class Redis(Part):
     )
 
 
-class Sessions(Part):
+class Sessions(SchemaModel):
     """The session store."""
 
     store: Literal["Log", "Redis"] = field(

@@ -6,7 +6,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.names import PORTS
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.metadata import Entries
-from sybline_operator.resource.part import Int64, ObjectName, Part, PartWithExtraFields
+from sybline_operator.resource.part import Int64, ObjectName, SchemaModel, SchemaModelWithExtraFields
 from sybline_operator.resource.schema import Rule, Schema, field
 
 # Python writes a list of plain words as CEL does.
@@ -20,13 +20,13 @@ Label = Annotated[str, Schema(min_length=1, max_length=63)]
 CapabilityNames = Annotated[list[Annotated[str, Schema(max_length=32)]], Schema(max_items=8)]
 
 
-class PullSecret(Part):
+class PullSecret(SchemaModel):
     """A Secret for pulling images."""
 
     name: ObjectName = field("Name of the Secret.")
 
 
-class Resources(Part):
+class Resources(SchemaModel):
     """The compute resources of a container."""
 
     requests: Quantities | None = field("Resource requests, such as cpu, memory or ephemeral-storage.", None)
@@ -37,7 +37,7 @@ class Resources(Part):
     )
 
 
-class EnvVar(PartWithExtraFields):
+class EnvVar(SchemaModelWithExtraFields):
     """An environment variable."""
 
     name: ObjectName = field("Name of the variable.")
@@ -53,7 +53,7 @@ class EnvVar(PartWithExtraFields):
     )
 
 
-class Port(PartWithExtraFields):
+class Port(SchemaModelWithExtraFields):
     """A port of a sidecar."""
 
     name: str | None = field("Name of the port.", None, max_length=15)
@@ -70,7 +70,7 @@ class Port(PartWithExtraFields):
     )
 
 
-class VolumeMount(PartWithExtraFields):
+class VolumeMount(SchemaModelWithExtraFields):
     """A mount of a sidecar."""
 
     name: Label = field("Name of the volume.")
@@ -78,20 +78,20 @@ class VolumeMount(PartWithExtraFields):
     rules = (_NOT_OWN_VOLUME,)
 
 
-class SeccompProfile(PartWithExtraFields):
+class SeccompProfile(SchemaModelWithExtraFields):
     """The seccomp profile of a sidecar."""
 
     type: str | None = field("RuntimeDefault or Localhost.", None, max_length=32)
 
 
-class Capabilities(Part):
+class Capabilities(SchemaModel):
     """The Linux capabilities of a sidecar."""
 
     add: CapabilityNames | None = field("Capabilities to add. By default the container has none.", None)
     drop: CapabilityNames | None = field("Capabilities to drop. All are dropped in any case.", None)
 
 
-class SecurityContext(PartWithExtraFields):
+class SecurityContext(SchemaModelWithExtraFields):
     """A sidecar's securityContext, limited to the restricted Pod Security Standard."""
 
     privileged: bool | None = field("Must not be true.", None)
@@ -124,7 +124,7 @@ class SecurityContext(PartWithExtraFields):
     )
 
 
-class Container(PartWithExtraFields):
+class Container(SchemaModelWithExtraFields):
     """A sidecar."""
 
     name: Label = field("Name of the container.")
@@ -144,7 +144,7 @@ class Container(PartWithExtraFields):
     rules = (Rule("self.name != 'broker'", "the container broker is the operator's"),)
 
 
-class Volume(PartWithExtraFields):
+class Volume(SchemaModelWithExtraFields):
     """A volume for sidecars."""
 
     name: Label = field("Name of the volume.")
@@ -155,7 +155,7 @@ class Volume(PartWithExtraFields):
     )
 
 
-class LabelExpression(Part):
+class LabelExpression(SchemaModel):
     """A label selector requirement: one item of matchExpressions."""
 
     key: str = field("Key of the label.", min_length=1, max_length=317)
@@ -165,7 +165,7 @@ class LabelExpression(Part):
     )
 
 
-class LabelSelector(Part):
+class LabelSelector(SchemaModel):
     """A label selector."""
 
     match_labels: Entries | None = field("Labels with these values.", None)
@@ -174,7 +174,7 @@ class LabelSelector(Part):
     )
 
 
-class IpBlock(Part):
+class IpBlock(SchemaModel):
     """A range of addresses."""
 
     cidr: str = field("A range of addresses, such as 192.0.2.0/24.", min_length=1, max_length=64)
@@ -183,7 +183,7 @@ class IpBlock(Part):
     )
 
 
-class Peer(Part):
+class Peer(SchemaModel):
     """A peer of a NetworkPolicy."""
 
     pod_selector: LabelSelector | None = field(

@@ -20,7 +20,16 @@ from sybline_operator.resource.logins import (
     oidc_secret_values,
 )
 from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
-from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, Positive, SecretKeyRef, TimeZone
+from sybline_operator.resource.part import (
+    DnsLabel,
+    Duration,
+    Name,
+    ObjectName,
+    Positive,
+    SchemaModel,
+    SecretKeyRef,
+    TimeZone,
+)
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.services import ExternalService, Service
 from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_secret_values
@@ -58,7 +67,7 @@ def _group_by_section(config: Any) -> Any:
     return sections
 
 
-class Retention(Part):
+class Retention(SchemaModel):
     """The PVC retention policy for cluster deletion and scale-down."""
 
     on_delete: Literal["Retain", "Delete"] = field(
@@ -71,7 +80,7 @@ class Retention(Part):
     )
 
 
-class Definitions(Part):
+class Definitions(SchemaModel):
     """A reference to the definitions file, which declares queues, roles, users and settings.
 
     All keys of the ConfigMap and the Secret are mounted as files in one directory.
@@ -94,7 +103,7 @@ class Definitions(Part):
     )
 
 
-class Storage(Part):
+class Storage(SchemaModel):
     """The disk of each member."""
 
     size: str = field(
@@ -115,7 +124,7 @@ class Storage(Part):
     )
 
 
-class Amqp(Part):
+class Amqp(SchemaModel):
     """The AMQP 0-9-1 listener. The fields are the broker's settings of the same names."""
 
     enabled: bool = field(
@@ -145,7 +154,7 @@ class Amqp(Part):
         return {"enabled": self.enabled, "virtualHost": self.virtual_host}
 
 
-class Management(Part):
+class Management(SchemaModel):
     """RabbitMQ's management API. The fields are the broker's settings of the same names."""
 
     enabled: bool = field(
@@ -155,7 +164,7 @@ class Management(Part):
     )
 
 
-class Scheduling(Part):
+class Scheduling(SchemaModel):
     """Where pods may run. The fields are those of Kubernetes."""
 
     affinity: Json = field("Node and pod affinity.", {})
@@ -198,7 +207,7 @@ class PodTemplate(PodMetadata):
     runtime_class_name: str = field("A RuntimeClass for the pods.", "", max_length=253)
 
 
-class IssuerRef(Part):
+class IssuerRef(SchemaModel):
     """An issuer of cert-manager."""
 
     name: ObjectName = field("Name of the issuer.")
@@ -212,7 +221,7 @@ class PepperRef(SecretKeyRef):
     key: ObjectName = field("Key of the pepper in the Secret.", "pepper")
 
 
-class Tls(Part):
+class Tls(SchemaModel):
     """Where certificates come from."""
 
     mode: Literal["SelfSigned", "CertManager", "Secret", "Disabled"] = field(
@@ -284,7 +293,7 @@ class Tls(Part):
         return SecretValue("spec.tls.clientCASecretRef", ca.name, ca.key, "login_ca_file", is_pem=True)
 
 
-class Window(Part):
+class Window(SchemaModel):
     """A maintenance window in which members may be restarted."""
 
     days: list[Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]] = field(
@@ -299,7 +308,7 @@ class Window(Part):
     )
 
 
-class Restarts(Part):
+class Restarts(SchemaModel):
     """When members may be restarted for a change."""
 
     policy: Literal["Automatic", "Approval"] = field(
@@ -315,7 +324,7 @@ class Restarts(Part):
     )
 
 
-class Monitoring(Part):
+class Monitoring(SchemaModel):
     """The PodMonitor for the Prometheus operator."""
 
     pod_monitor: bool = field("Creates a PodMonitor. The Monitored condition reports if its CRD is missing.", False)
@@ -328,7 +337,7 @@ class Monitoring(Part):
     interval: str = field("Scrape interval.", "30s", pattern="^[1-9][0-9]{0,3}(s|m)$")
 
 
-class ConsoleIngress(Part):
+class ConsoleIngress(SchemaModel):
     """How browsers reach the console from outside."""
 
     host: ObjectName = field("Host name, such as console.example.com. Without it, no Ingress is created.", "")
@@ -353,7 +362,7 @@ class ConsoleIngress(Part):
     annotations: Entries = field("Annotations of the Ingress, for its controller.", {})
 
 
-class Console(Part):
+class Console(SchemaModel):
     """The web console."""
 
     enabled: bool = field("Deploys the console. Reach it with `kubectl port-forward svc/<name>-console 8080`.", False)
@@ -369,7 +378,7 @@ class Console(Part):
     )
 
 
-class NetworkPolicy(Part):
+class NetworkPolicy(SchemaModel):
     """The clients and peers that may reach the members."""
 
     enabled: bool = field(
@@ -391,7 +400,7 @@ class NetworkPolicy(Part):
     )
 
 
-class Tenant(Part):
+class Tenant(SchemaModel):
     """Grants another namespace the right to declare objects with a given name prefix in a virtual host."""
 
     namespace: DnsLabel = field("Name of the namespace.")
@@ -404,7 +413,7 @@ class Tenant(Part):
     )
 
 
-class ClusterSpec(Part):
+class ClusterSpec(SchemaModel):
     """The spec of a SyblineCluster."""
 
     replicas: Positive = field(

@@ -2,11 +2,11 @@
 
 from typing import Literal
 
-from sybline_operator.resource.part import Int64, Part, Time
+from sybline_operator.resource.part import Int64, SchemaModel, Time
 from sybline_operator.resource.schema import field
 
 
-class LastSuccess(Part):
+class LastSuccess(SchemaModel):
     """A backup that succeeded."""
 
     id: str | None = field("Id of the backup, for spec.bootstrap.from.backup.", None)
@@ -18,14 +18,14 @@ class LastSuccess(Part):
     warning: str | None = field("A problem that did not stop the backup, such as a damaged member.", None)
 
 
-class LastFailure(Part):
+class LastFailure(SchemaModel):
     """A backup that failed."""
 
     finished_at: Time | None = field("When its Job ended.", None)
     message: str | None = field("Why it failed.", None)
 
 
-class LastVerification(Part):
+class LastVerification(SchemaModel):
     """The result of the last backup verification."""
 
     finished_at: Time | None = field("When its Job ended.", None)
@@ -33,7 +33,7 @@ class LastVerification(Part):
     message: str | None = field("Why it failed. Empty if it succeeded.", None)
 
 
-class Backups(Part):
+class Backups(SchemaModel):
     """The backups of a cluster."""
 
     since: Time | None = field("When spec.backup was first seen.", None)
@@ -44,7 +44,7 @@ class Backups(Part):
     last_verification: LastVerification | None = field("The last run of spec.backup.verifySchedule.", None)
 
 
-class RestoredFrom(Part):
+class RestoredFrom(SchemaModel):
     """The origin of a restored cluster."""
 
     expiring_messages: Int64 | None = field(
@@ -55,7 +55,7 @@ class RestoredFrom(Part):
     cluster_id: str | None = field("The cluster that the backup was taken from.", None)
 
 
-class FailureToleranceStatus(Part):
+class FailureToleranceStatus(SchemaModel):
     """How many node and disk failures the cluster currently tolerates."""
 
     nodes: int | None = field("Nodes that may fail before the service stops.", None)
@@ -65,7 +65,7 @@ class FailureToleranceStatus(Part):
     summary: str | None = field("Both numbers in words.", None)
 
 
-class Endpoints(Part):
+class Endpoints(SchemaModel):
     """Where clients connect."""
 
     clients: str | None = field("Host and port for clients inside Kubernetes.", None)
@@ -80,14 +80,14 @@ class Endpoints(Part):
     outside_management: str | None = field("Like outside, for the management API, if it is exposed.", None)
 
 
-class AcceptedAmqp(Part):
+class AcceptedAmqp(SchemaModel):
     """The fields of the last valid `spec.amqp` that are needed to build SyblineUser Secrets."""
 
     enabled: bool | None = field("Whether AMQP is enabled.", None)
     virtual_host: str | None = field("Name of the default virtual host.", None)
 
 
-class Secrets(Part):
+class Secrets(SchemaModel):
     """The names of the cluster's admin Secret, TLS Secret and client CA ConfigMap."""
 
     admin: str | None = field("The Secret with the name and password of the first administrator.", None)
@@ -97,7 +97,7 @@ class Secrets(Part):
     )
 
 
-class PendingRestart(Part):
+class PendingRestart(SchemaModel):
     """A rolling restart that is due."""
 
     cause: str | None = field("The origin of the change: spec or operator.", None)
@@ -110,7 +110,7 @@ class PendingRestart(Part):
     next_window: Time | None = field("When the next window opens.", None)
 
 
-class Certificates(Part):
+class Certificates(SchemaModel):
     """The certificates of members."""
 
     mode: str | None = field("The value of spec.tls.mode that is in use.", None)
@@ -121,7 +121,7 @@ class Certificates(Part):
     rotate_ca: str | None = field("The last value of spec.tls.rotateCA that was carried out.", None, alias="rotateCA")
 
 
-class Survivor(Part):
+class Survivor(SchemaModel):
     """A member that responds after quorum loss."""
 
     name: str = field("Name of the pod.")
@@ -131,7 +131,7 @@ class Survivor(Part):
     commit_index: Int64 | None = field("Index of the last entry that it knows to be committed.", None)
 
 
-class Recovery(Part):
+class Recovery(SchemaModel):
     """A recovery from quorum loss."""
 
     survivors: list[Survivor] | None = field("Members that respond, and the state of their logs.", None)
@@ -141,7 +141,7 @@ class Recovery(Part):
     phase: str | None = field("The phase of the recovery.", None)
 
 
-class MemberIntegrity(Part):
+class MemberIntegrity(SchemaModel):
     """Damage and repairs of a member's data."""
 
     damaged_files: Int64 | None = field("Files that wait for their repair.", None)
@@ -154,7 +154,7 @@ class MemberIntegrity(Part):
     state_divergences: Int64 | None = field("How often its state differed from the majority's since it started.", None)
 
 
-class Member(Part):
+class Member(SchemaModel):
     """A member, or a pod that has not joined yet."""
 
     name: str = field("Name of the pod.")
@@ -180,7 +180,7 @@ class Member(Part):
     )
 
 
-class ClusterCondition(Part):
+class ClusterCondition(SchemaModel):
     """A condition of a SyblineCluster."""
 
     type: str = field("Type of the condition.")
@@ -191,7 +191,7 @@ class ClusterCondition(Part):
     last_transition_time: Time = field("Time of the last change of status.")
 
 
-class ClusterStatus(Part):
+class ClusterStatus(SchemaModel):
     """The status of a SyblineCluster."""
 
     observed_generation: Int64 | None = field("Generation of the resource that this status describes.", None)
@@ -259,7 +259,7 @@ class ClusterStatus(Part):
     )
 
 
-class BackupCondition(Part):
+class BackupCondition(SchemaModel):
     """A condition of a SyblineBackup."""
 
     type: str = field("Ready or Stalled.")
@@ -270,7 +270,7 @@ class BackupCondition(Part):
     last_transition_time: Time | None = field("When the status last changed.", None)
 
 
-class BackupStatus(Part):
+class BackupStatus(SchemaModel):
     """The status of a SyblineBackup."""
 
     phase: str | None = field(
@@ -296,14 +296,14 @@ class BackupStatus(Part):
     )
 
 
-class Drift(Part):
+class Drift(SchemaModel):
     """A manual change in the broker that the operator has reverted."""
 
     time: Time | None = field("When it was repaired.", None)
     message: str | None = field("What was repaired.", None)
 
 
-class Condition(Part):
+class Condition(SchemaModel):
     """A condition of a resource that declares an object in the broker."""
 
     type: str = field("Ready or Stalled.")
@@ -314,7 +314,7 @@ class Condition(Part):
     last_transition_time: Time | None = field("When the status last changed.", None)
 
 
-class BrokerObjectStatus(Part):
+class BrokerObjectStatus(SchemaModel):
     """The status of a resource that declares an object in the broker."""
 
     adoption_changes: str | None = field("What the resource changed when it adopted an existing object.", None)

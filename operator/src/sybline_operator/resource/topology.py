@@ -14,7 +14,7 @@ from sybline.queue_options.rates import parse_rate
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import SecretMetadata
-from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, SchemaModel, SecretKeyRef
 from sybline_operator.resource.schema import Rule, Schema, field
 
 QUEUE_KIND: Final = "SyblineQueue"
@@ -43,7 +43,7 @@ SecretName = Annotated[
 ]
 
 
-class ClusterRef(Part):
+class ClusterRef(SchemaModel):
     """The SyblineCluster of a resource."""
 
     name: DnsLabel = field("Name of the SyblineCluster.", max_length=52)
@@ -54,7 +54,7 @@ class ClusterRef(Part):
     )
 
 
-class BrokerObjectSpec(Part):
+class BrokerObjectSpec(SchemaModel):
     """The fields shared by the specs of all broker objects."""
 
     cluster: ClusterRef = field("The SyblineCluster. It cannot be changed.")
@@ -66,7 +66,7 @@ class VhostObjectSpec(BrokerObjectSpec):
     vhost: Name = field("Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.", "")
 
 
-class SharedOptions(Part):
+class SharedOptions(SchemaModel):
     """The options that both a queue and its dead-letter queue support."""
 
     limits_exclude_unacked: bool | None = field(

@@ -84,7 +84,7 @@ def restrict_user_to_scope(topology: Topology, resource: Resource, scope: Tenant
     user = topology.find_user(listed.name, vhost) or listed
     has = _permissions_in_role(topology, user.name)
     kept = {action: frozenset(filter(scope.allows, names)) for action, names in has.items()}
-    if user.roles and (kept != has or _read_roles(user)):
+    if user.roles and (kept != has or _roles_comparable_to_spec(user)):
         request = _build_request(resource, kept)
         request.owner.CopyFrom(user.owner)
         del request.roles[:]
@@ -268,7 +268,7 @@ def _permissions_in_role(topology: Topology, username: str) -> Allowed:
     return {right.action: frozenset(right.allow) for right in role.rights}
 
 
-def _read_roles(user: pb.User) -> set[str]:
+def _roles_comparable_to_spec(user: pb.User) -> set[str]:
     """Return the user's roles to compare with `spec.roles`.
 
     This omits the generated role that holds the user's own permissions, and the role DENY, which disables a user.
@@ -298,9 +298,10 @@ def _describe_permission_drift(topology: Topology, user: pb.User, resource: Reso
         yield f"user {name} had other permissions"
     if list(user.identities) != _list_identities(resource):
         yield f"user {name} had the identities [{', '.join(each.subject for each in user.identities)}]"
-    if _read_roles(user) != set(resource.spec.get("roles", ())) - {per_user_role_name(name), DISABLED} or (
-        per_user_role_name(name) not in user.roles
-    ):
+    if _roles_comparable_to_spec(user) != set(resource.spec.get("roles", ())) - {
+        per_user_role_name(name),
+        DISABLED,
+    } or (per_user_role_name(name) not in user.roles):
         yield f"user {name} had the roles [{', '.join(user.roles)}]"
 
 

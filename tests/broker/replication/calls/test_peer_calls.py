@@ -36,7 +36,7 @@ from sybline.replication.raft.messages import (
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.replies import Done
 from sybline.storage.log.records import COMMAND, Entry
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.support.recorder import Recorder
 
 MEMBER, PEER, ORIGIN = 1, 2, 77
@@ -100,7 +100,7 @@ class FakeWire:
     def unsent_bytes(self, peer: int) -> int:
         return self.unsent
 
-    def known_state_version(self, peer: int) -> int:
+    def max_supported_state_version(self, peer: int) -> int:
         return self.version
 
 
@@ -140,7 +140,7 @@ class Bench:
             reads=self.reads,
             pressure=self.pressure,
             peer_clocks=Mock(),
-            edge=FailStopEdge(self.deaths.append),
+            edge=ExitOnError(self.deaths.append),
             wake=self._wake,
         )
 
@@ -156,7 +156,7 @@ class Bench:
 
     def turn(self, *, after_s: float = 0.0) -> None:
         self.now_s += after_s
-        self.calls.begin_turn(self.now_s)
+        self.calls.begin_iteration(self.now_s)
 
     def frame(self, message: Message, *, peer: int = PEER) -> None:
         self.calls.frame(peer, *encode(message))

@@ -4,7 +4,7 @@ import pytest
 
 from sybline.membership.admission import Rejection, RejectionKind
 from sybline.replication.peers.peer_directory import PeerDirectory
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.support.node_table import Table, formed
 
 REMOVED = Rejection(RejectionKind.REMOVED, "no member any more")
@@ -19,7 +19,7 @@ def peer_directory(table: Table, member: int, *, is_authenticated: bool) -> Peer
         addresses={},
         is_authenticated=is_authenticated,
         state_version=lambda: 1,
-        edge=FailStopEdge(pytest.fail),
+        edge=ExitOnError(pytest.fail),
         wake=lambda: None,
     )
 

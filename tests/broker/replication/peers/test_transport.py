@@ -24,7 +24,7 @@ from sybline.replication.peers.transport import Link, PeerTransport, TransportSe
 from sybline.replication.raft.messages import BadFrame
 from sybline.storage.identity import Identity
 from sybline.util import rate_limited_warnings as rare_warnings
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from tests.support.connections import NEVER_S, dialled, dialled_often, wait_for_slow_peers
 from tests.support.members import DEADLINE_S, until
 from tests.support.ports import free_port
@@ -59,7 +59,7 @@ class OpenGate:
         self._member = member
         self.told_by: list[tuple[int, Rejection]] = []
 
-    def introduction(self) -> Introduction:
+    def handshake_hello(self) -> Introduction:
         return Introduction(self._member, f"name-{self._member}")
 
     def check_admission(self, peer: Introduction) -> Rejection | None:
@@ -93,7 +93,7 @@ async def listening(
     settings = TransportSettings(
         identity=Identity(cluster, member), listen_host="127.0.0.1", listen_port=ports[member], secret=secret
     )
-    transport = PeerTransport(settings, rng=random.Random(member), counters=counters, edge=FailStopEdge(pytest.fail))
+    transport = PeerTransport(settings, rng=random.Random(member), counters=counters, edge=ExitOnError(pytest.fail))
     await transport.start(inbox, OpenGate(member))
     transport.set_links(links_of(member, ports))
     try:

@@ -382,7 +382,7 @@ def test_backup_verify_finds_a_missing_body_despite_valid_checksums(tmp_path):
         source = {"cluster_id": "test", "cluster_uid": uid, "member": 1, "state_version": 5, "pepper_checks": ()}
         manifest = Manifest(time_ms=0, index=snapshot.index, term=snapshot.term, files=tuple(files), **source)
         repository.save(manifest)
-        return Verifier(repository, repository.marks(uid), lambda *_: None, print).verify(manifest)
+        return Verifier(repository, repository.status_markers(uid), lambda *_: None, print).verify(manifest)
 
     assert verify_backup() == []
     cut_between_records(member, list(scene.queued)[2])

@@ -117,7 +117,7 @@ class QueueAdministration:
         def has_route(exchange: str, key: str) -> bool:
             return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.queue_key(key))))
 
-        options = QueueOptions.from_features(machine.queue_options(vhost.queue_key(name)))
+        options = QueueOptions.from_stored_non_limit_options(machine.queue_options(vhost.queue_key(name)))
         stats = machine.queue(vhost.queue_key(name)) if options.paused else None
         warnings = find_warnings(
             options,
@@ -134,14 +134,14 @@ class QueueAdministration:
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
         """Create a queue with the requested options, or check that the existing queue has them (Q-3)."""
-        await self._declare(call, request, _read_request(request, read_requested_options(request.options)))
+        await self._declare(call, request, _to_queue_request(request, read_requested_options(request.options)))
         return pb.DeclareQueueResponse(
             queue=self._describe_queue(call, request.name), warnings=self._list_option_warnings(call, request.name)
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
         """Create a queue from a CreateQueue request, which can set limits but no other queue options."""
-        await self._declare(call, request, _read_request(request, read_create_queue_limits(request)))
+        await self._declare(call, request, _to_queue_request(request, read_create_queue_limits(request)))
         return pb.CreateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
     async def define_queue(self, call: Call, request: pb.DefineQueueRequest) -> bytes:
@@ -330,7 +330,7 @@ def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | Non
         held_by=find_throttling_option(stats, now_ms),
         backlog=count_backlog(stats),
         paused_ms=_age_ms(stats.throttle.paused_at_ms, now_ms),
-        warnings=pause_warnings(QueueOptions.from_features(stats.options), stats.expiring),
+        warnings=pause_warnings(QueueOptions.from_stored_non_limit_options(stats.options), stats.expiring),
     )
 
 
@@ -338,10 +338,10 @@ def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | Non
 def _options_to_proto_fields(stored: StoredOptions) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the fields of the proto messages QueueLimits and QueueOptions."""
     options = QueueOptions(**stored.by_name())
-    return options.to_limits(), options.limits() | options.custom_features()
+    return options.to_limits(), options.limits() | options.non_default_non_limit_options()
 
 
-def _read_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, options: QueueOptions) -> QueueRequest:
+def _to_queue_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, options: QueueOptions) -> QueueRequest:
     return QueueRequest(
         dead_letters=request.dead_letters, options=options, defaults=read_requested_options(request.defaults)
     )

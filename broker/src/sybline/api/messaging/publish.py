@@ -169,7 +169,7 @@ class PublishStream:
         elif (blocker := self._publisher.find_block_reason()) is not None:  # A frame is admitted as a whole.
             raise blocker
         else:
-            parts = self._propose_parts(request, bodies, content, frame)
+            parts = self._propose_split_batch(request, bodies, content, frame)
         if not request.producer:
             self._frames_max = 1
         self._last = frame.last
@@ -184,7 +184,7 @@ class PublishStream:
         is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
         return is_begun or not is_frame_cheap_to_apply(machine.vhost(command.caller.vhost), command)
 
-    async def _propose_parts(
+    async def _propose_split_batch(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _UnconfirmedFrame
     ) -> None:
         """Propose a frame in parts, each after the previous one has committed, so that other work runs in between."""

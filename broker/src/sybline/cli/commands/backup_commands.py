@@ -107,7 +107,7 @@ def _list_backups(repository: Repository, _: Namespace) -> CommandResult:
     data: list[Any] = []
     rows = [("BACKUP", "CLUSTER", "CLUSTER UID", "MEMBER", "SIZE", "STATE")]
     listed = repository.backups()
-    marks = {uid: repository.marks(uid) for uid in history.group_by_cluster_uid(listed)}
+    marks = {uid: repository.status_markers(uid) for uid in history.group_by_cluster_uid(listed)}
     for each in listed:
         own = marks[each.cluster_uid]
         if found := each.manifest:
@@ -133,7 +133,7 @@ def _verify(repository: Repository, arguments: Namespace) -> CommandResult:
         raise BackupError(f"there is no backup{source and f' of {source}'} in {where}")
     data, lines = [], []
     for uid, backups in history.group_by_cluster_uid(listed).items():
-        verifier = Verifier(repository, repository.marks(uid), _ProgressPrinter(), _print_notice)
+        verifier = Verifier(repository, repository.status_markers(uid), _ProgressPrinter(), _print_notice)
         for each in backups:
             try:
                 problems = verifier.verify(each.manifest) if each.manifest else [each.problem]
@@ -188,7 +188,7 @@ def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
         chosen += groups.get(name) or [history.find_by_id(listed, name, repository.store.location)]
     groups = history.group_by_cluster_uid(list(dict.fromkeys(chosen)))
     prunings = {uid: Pruning(repository, uid, _print_notice) for uid in groups}
-    if pinned := [each.id for each in chosen if prunings[each.cluster_uid].marks.has(each.id, "pinned")]:
+    if pinned := [each.id for each in chosen if prunings[each.cluster_uid].status_markers.has(each.id, "pinned")]:
         raise BackupError(
             "pinned backups cannot be deleted, so nothing was deleted; "
             f"first run `sybline backup unpin {' '.join(pinned)}`"
@@ -217,7 +217,7 @@ def _pin_or_unpin(repository: Repository, arguments: Namespace) -> CommandResult
         if is_pinned:
             pin(repository, each, _print_notice)
         else:
-            repository.marks(each.cluster_uid).add(each.id, "unpinned")
+            repository.status_markers(each.cluster_uid).add(each.id, "unpinned")
     lines = [f"backup {each.id} is {'pinned' if is_pinned else 'not pinned'}" for each in chosen]
     return CommandResult([{"id": each.id, "pinned": is_pinned} for each in chosen], "\n".join(lines))
 

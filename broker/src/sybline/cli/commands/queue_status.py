@@ -1,7 +1,7 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.output import format_duration, format_table, without_empty_columns
-from sybline.console.troubles import SKIPPED, count_rejected, describe_delivery_throttle, find_troubles
+from sybline.console.troubles import SKIPPED, count_rejected, describe_delivery_throttle, find_queue_problems
 from sybline.v1 import queues_pb2 as pb
 
 _KINDS = {pb.CONSUMER_KIND_STREAM: "push", pb.CONSUMER_KIND_POLLING: "polling"}
@@ -25,7 +25,7 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
         rows.append(("rejected publishes", f"{rejected:,} for lack of room{last}"))
     if skipped := queue.totals.refused.get(SKIPPED):
         rows.append(("skipped publishes", f"{skipped:,} for lack of room"))
-    return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_troubles(queue)]
+    return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_queue_problems(queue)]
 
 
 def consumer_lines(queue: pb.Queue) -> list[str]:

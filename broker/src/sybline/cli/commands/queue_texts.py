@@ -143,7 +143,7 @@ def _format_option_value(field: QueueField, value: object) -> str:
 
 def _describe_options(options: QueueOptions) -> str:
     """Return the options that differ from their defaults, named like their flags."""
-    policy = options.custom_features()
+    policy = options.non_default_non_limit_options()
     if options.rate_limit:
         policy["rate_limit"] = Rate.of(options.rate_limit, policy.pop("rate_period_ms", 0))
     return ", ".join(

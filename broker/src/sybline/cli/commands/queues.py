@@ -114,7 +114,9 @@ async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[st
         return "Queues.DefineQueue", pb.DefineQueueRequest(
             name=name, routing_keys=keys, definition=definition, dead_letters=arguments.dead_letters
         )
-    if options.specified() and not options.features():  # members of release 0.2.0 do not fill in the other limits
+    if (
+        options.specified() and not options.non_limit_options()
+    ):  # members of release 0.2.0 do not fill in the other limits
         listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
         defaults = QueueOptions.from_settings({setting.name: setting.value for setting in listed.settings})
     return plan_declaration(name, keys, options, dead_letters=arguments.dead_letters, defaults=defaults)

@@ -14,7 +14,7 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, Histories, History
-from sybline.console.troubles import TroubleKind, describe_delivery_throttle, severity_sort_key
+from sybline.console.troubles import QueueProblemKind, describe_delivery_throttle, severity_sort_key
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2, queues_pb2, vhosts_pb2
@@ -141,9 +141,9 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
     totals = {queue.name: count_messages(queue.counts) for queue in queues}
     troubles = {queue.name: [each.kind for each in history.troubles(queue)] for queue in queues}
     for queue in queues:
-        if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:
-            troubles[queue.name].remove(TroubleKind.DEAD_LETTERS)
-            troubles[queue.dead_letters_of].append(TroubleKind.DEAD_LETTERS)
+        if queue.dead_letters_of in totals and QueueProblemKind.DEAD_LETTERS in troubles[queue.name]:
+            troubles[queue.name].remove(QueueProblemKind.DEAD_LETTERS)
+            troubles[queue.dead_letters_of].append(QueueProblemKind.DEAD_LETTERS)
     shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
     return [
         _QueueRow(

@@ -21,7 +21,7 @@ from sybline.replication.calls.leader_transfer import LeaderTransfer
 from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import BadFrame, ClusterAdminRequest, ClusterAdminResponse
 from sybline.replication.raft.node import RaftNode
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 
 T = TypeVar("T")
 
@@ -177,7 +177,7 @@ class Administration:
         transfer: LeaderTransfer,
         membership: Callable[[], Membership],
         calls: AdminRequestTracker,
-        edge: FailStopEdge,
+        edge: ExitOnError,
         wake: Callable[[], None],
         transfer_timeout_s: float,
     ) -> None:
@@ -196,7 +196,7 @@ class Administration:
 
     # --- the leader's side ---
     def serve(self, call: AnyCall, respond: Respond) -> None:
-        """Handle a request as the leader. Call this inside `FailStopEdge`, so that an error stops the member."""
+        """Handle a request as the leader. Call this inside `ExitOnError`, so that an error stops the member."""
         match call:
             case MembershipChangeRequest():
                 self._handle_membership_change(call, respond)

@@ -28,7 +28,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.metadata.headers import HeaderRows, join_headers
 from sybline.state_machine.metadata.labels import REMOVED, Label, LabelRows, split_destinations
 from sybline.state_machine.versions import without_trailing_defaults
-from sybline.util.ranges import parts_inside
+from sybline.util.ranges import subranges_in_set
 
 FORMAT_VERSION = 1
 _HEADER = struct.Struct("<BQQQQ")
@@ -158,7 +158,9 @@ def find_messages_removed_by_compaction(payload: bytes, live: Iterable[tuple[int
         end += run.count
     gaps.append((end, limits.BATCH_MESSAGES_MAX))
     return [
-        (start, stop - start) for number, count in live for start, stop in parts_inside(gaps, number, number + count)
+        (start, stop - start)
+        for number, count in live
+        for start, stop in subranges_in_set(gaps, number, number + count)
     ]
 
 

@@ -26,7 +26,7 @@ from sybline.replication.raft.messages import (
     Propose,
     ProposeRejected,
     ReadIndexRequest,
-    encode_parts,
+    encode_as_buffers,
     encode_with_checksums,
 )
 from sybline.replication.raft.node import RaftNode
@@ -43,14 +43,14 @@ class PeerSender(Protocol):
 
     def unsent_bytes(self, peer: int) -> int: ...
 
-    def known_state_version(self, peer: int) -> int: ...
+    def max_supported_state_version(self, peer: int) -> int: ...
 
 
 def send_message(wire: PeerSender, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
-    if type(message) in CHECKED_MESSAGES and wire.known_state_version(peer) >= INTEGRITY_CHECKS:
+    if type(message) in CHECKED_MESSAGES and wire.max_supported_state_version(peer) >= INTEGRITY_CHECKS:
         return wire.send(peer, *encode_with_checksums(message))
-    return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
+    return wire.is_connected(peer) and wire.send(peer, *encode_as_buffers(message))
 
 
 def overload_error_for(leader: int, obstacle: int) -> Overloaded | None:
@@ -274,7 +274,7 @@ class LeaderRoute:
         if pending and self.leader is not None:
             for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
-            if is_urgent and self._wire.known_state_version(self.leader) >= FLUSH_REQUESTS:
+            if is_urgent and self._wire.max_supported_state_version(self.leader) >= FLUSH_REQUESTS:
                 send_message(self._wire, self.leader, FlushRequest())
             self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 

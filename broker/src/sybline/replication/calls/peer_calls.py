@@ -42,7 +42,7 @@ from sybline.replication.raft.messages import (
     decode,
 )
 from sybline.replication.raft.node import RaftNode
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 
 
 def _read_alarms(report: AlarmReport) -> frozenset[Resource]:
@@ -66,11 +66,11 @@ class PeerDispatcher:
         peer_clocks: PeerClocks,
         leader_calls: AdminRequestTracker,
         administration: Administration,
-        edge: FailStopEdge,
+        edge: ExitOnError,
         wake: Callable[[], None],
         on_digest: Callable[[int, DigestRequest | DigestReport], None] = lambda _peer, _message: None,
     ) -> None:
-        """`wake` schedules `Engine.run_turn`, which must call `begin_turn` before it ticks the Raft node."""
+        """`wake` schedules `Engine.run_iteration`, which must call `begin_iteration` before it ticks the Raft node."""
         self._node = node
         self._wire = wire
         self._intake = intake
@@ -93,7 +93,7 @@ class PeerDispatcher:
         self._route.set_leader(leader)
         self._update_leader_route()
 
-    def begin_turn(self, now_s: float) -> None:
+    def begin_iteration(self, now_s: float) -> None:
         """Submit the due commands and reads at the start of an engine run, so that its Raft tick includes them."""
         if self._route_moved:
             self._route_moved = False

@@ -18,7 +18,7 @@ from sybline.errors import Unreachable
 from sybline.membership.admission import Introduction
 from sybline.replication.peers.handshake import HANDSHAKE_FRAME_BYTES_MAX, Handshake, HandshakeKind, HandshakeRejected
 from sybline.replication.raft.messages import BadFrame
-from sybline.util.binary import join_small_parts
+from sybline.util.binary import join_small_buffers
 
 
 class PeerSecurity(Protocol):
@@ -116,7 +116,7 @@ class PeerConnection(asyncio.BufferedProtocol):
         parts, transport = self._queued, self._transport
         self._queued, self._queued_bytes = [], 0
         if parts and transport is not None:
-            for part in join_small_parts(parts):
+            for part in join_small_buffers(parts):
                 if transport.is_closing():  # A write that fails closes it.
                     break
                 transport.write(part)

@@ -16,7 +16,7 @@ from sybline.replication.peers.transport import Link
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine import versions
 from sybline.storage.journal import Journal
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 
 log = structlog.get_logger(__name__)
 
@@ -33,7 +33,7 @@ class PeerDirectory:
         addresses: Mapping[int, str],
         is_authenticated: bool,
         state_version: Callable[[], int],
-        edge: FailStopEdge,
+        edge: ExitOnError,
         wake: Callable[[], None],
     ) -> None:
         """Create the directory.
@@ -61,7 +61,7 @@ class PeerDirectory:
         return self._node.known_members | {info.id: info for info in self._configuration.members}
 
     # --- transport.Admission ---
-    def introduction(self) -> Introduction:
+    def handshake_hello(self) -> Introduction:
         """Return the identity and versions that this member announces in the peer handshake."""
         return Introduction(
             member=self._node.member,
@@ -76,7 +76,7 @@ class PeerDirectory:
         """Return the reason to reject a member, or None to accept it."""
         node = self._node
         context = AdmissionContext(
-            own=self.introduction(),
+            own=self.handshake_hello(),
             configuration=self._configuration,
             committed_version=node.committed_version,
             known=self._known_members.keys() | node.removed_members_to_notify,

@@ -43,7 +43,7 @@ from sybline.replication.peers.peer_connection import (
 )
 from sybline.storage.identity import Identity
 from sybline.util.acceptor import Acceptor, listen
-from sybline.util.fail_stop import FailStopEdge
+from sybline.util.fail_stop import ExitOnError
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 
 log = structlog.get_logger(__name__)
@@ -75,7 +75,7 @@ class Receiver(Protocol):
 class Admission(Protocol):
     """Introduces this member to its peers, and decides which of them may connect (`PeerDirectory`)."""
 
-    def introduction(self) -> Introduction: ...
+    def handshake_hello(self) -> Introduction: ...
 
     def check_admission(self, peer: Introduction) -> Rejection | None: ...
 
@@ -107,7 +107,7 @@ class PeerTransport:
     """The connections of this member to its peers."""
 
     def __init__(
-        self, settings: TransportSettings, *, rng: random.Random, counters: Counters, edge: FailStopEdge
+        self, settings: TransportSettings, *, rng: random.Random, counters: Counters, edge: ExitOnError
     ) -> None:
         """`edge` guards the listening and dialling tasks: an unexpected error in one stops the member."""
         self._settings = settings
@@ -141,7 +141,7 @@ class PeerTransport:
         connection = self._live.get(peer)
         return connection is not None and not connection.is_closing
 
-    def known_state_version(self, peer: int) -> int:
+    def max_supported_state_version(self, peer: int) -> int:
         """Return the newest state version that a peer supports, or 0 if it is not connected."""
         connection = self._live.get(peer)
         if connection is None or connection.is_closing or connection.handshake.other is None:
@@ -412,7 +412,7 @@ class PeerTransport:
     def _handshake_parameters(self) -> HandshakeParameters:
         return HandshakeParameters(
             self._settings.identity,
-            self._admission.introduction(),
+            self._admission.handshake_hello(),
             self._settings.secret,
             self._admission.check_admission,
             secrets.token_bytes(NONCE_BYTES),

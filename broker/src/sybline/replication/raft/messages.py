@@ -373,11 +373,11 @@ _BY_KIND: Final = {kind: (layout, cls) for kind, layout, cls in _FIXED}
 
 def encode(message: Message) -> tuple[int, bytes]:
     """Return the kind and the body of a frame."""
-    kind, *parts = encode_parts(message)
+    kind, *parts = encode_as_buffers(message)
     return kind, parts[0] if len(parts) == 1 else b"".join(parts)
 
 
-def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
+def encode_as_buffers(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return a frame's kind followed by the buffers of its body, to avoid copying large entries."""
     if (fixed := _BY_TYPE.get(type(message))) is not None:
         return fixed[0], fixed[1].pack(*structs.astuple(message))
@@ -385,11 +385,11 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
         return _APPEND_KIND, *_encode_append(message)
     if isinstance(message, SnapshotChunk):
         return _CHUNK_KIND, *_encode_chunk(message)
-    return _encode_single_part(message)
+    return _encode_as_one_buffer(message)
 
 
 def encode_with_checksums(message: Message) -> tuple[int, *tuple[bytes, ...]]:
-    """Like `encode_parts`, with checksums. Releases up to 0.5.0 cannot read the result."""
+    """Like `encode_as_buffers`, with checksums. Releases up to 0.5.0 cannot read the result."""
     if type(message) is Append:
         parts = _encode_append(message)
         crc, at = crc32(parts[0]), 1
@@ -402,7 +402,7 @@ def encode_with_checksums(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     return _CHECKED_KIND, _CHECKED.pack(crc32(body, kind), kind), body
 
 
-def _encode_single_part(message: Message) -> tuple[int, bytes]:
+def _encode_as_one_buffer(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload

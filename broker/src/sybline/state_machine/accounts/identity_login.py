@@ -92,7 +92,7 @@ def _check_new_session(state: State, command: OpenIdentitySession, user: User) -
         return Rejected(Reason.INVALID_LOGIN, "the connection has expired, or belongs to another subject")
     if not command.token_hash or state.sessions.get(command.consumer) is not None:
         raise ValueError("a new session needs a non-empty token hash and an unused session id")
-    return None if command.connection is None else login.check_vhost(state, user, command.vhost)
+    return None if command.connection is None else login.check_may_connect_to_vhost(state, user, command.vhost)
 
 
 def _check_renewal(state: State, session: Session, user: User) -> Rejected | None:

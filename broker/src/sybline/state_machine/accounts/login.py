@@ -40,7 +40,10 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     if user is None or user.epoch != command.credential_epoch:
         return Rejected(Reason.INVALID_LOGIN)
     _check_ids_unused(state, command)
-    if command.connection is not None and (rejected := check_vhost(state, user, command.vhost)) is not None:
+    if (
+        command.connection is not None
+        and (rejected := check_may_connect_to_vhost(state, user, command.vhost)) is not None
+    ):
         return rejected
     resumed = _find_resumable_session(state, command)
     evicted = choose_sessions_to_evict(state, command.username) if resumed is None else []
@@ -67,7 +70,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     return change
 
 
-def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
+def check_may_connect_to_vhost(state: State, user: User, vhost: int) -> Rejected | None:
     """Return a rejection if the user may not connect to the virtual host, or its limit is reached (V-3, V-4)."""
     if rejected := decide(state, (user, state.vhosts[DEFAULT_VHOST]), Connect(vhost)):
         return rejected
@@ -217,7 +220,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
 
 
 def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
-    """End all sessions of a user, including those kept outside the log, except the session `spared`."""
+    """End all of a user's sessions except `spared`, including those in the external session store (Redis)."""
     if state.version >= versions.EXTERNAL_SESSIONS:
         state.outside.revoke_user_sessions(user, state.now_ms, spared=spared)
     end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))

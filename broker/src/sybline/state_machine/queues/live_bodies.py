@@ -22,7 +22,7 @@ from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import BodyPart, IndexSegment
 from sybline.util.binary import KEYS, NUMBERS
-from sybline.util.ranges import parts_outside
+from sybline.util.ranges import subranges_not_in_set
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
 _STREAM_RUNS_MIN: Final = 32  # With fewer, finding the place in each stream would cost more than its runs.
@@ -161,7 +161,7 @@ def _without_discarded(discarded: Sequence[tuple[int, int]], part: BodyPart, sta
     rows = [
         (first, stop - first, size)
         for at, count, size in zip(*part[1:], strict=True)
-        for first, stop in parts_outside(discarded, max(at, start), at + count)
+        for first, stop in subranges_not_in_set(discarded, max(at, start), at + count)
     ]
     return part[0], [row[0] for row in rows], [row[1] for row in rows], [row[2] for row in rows]
 

@@ -23,7 +23,7 @@ from sybline.state_machine.replies import AnyReply, Moved
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import IndexPage
-from sybline.util.ranges import Range, join_ranges, parts_outside
+from sybline.util.ranges import Range, join_ranges, subranges_not_in_set
 
 
 def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
@@ -34,7 +34,7 @@ def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
 def stream_offsets_in_log_range(history: StreamHistory, bodies: Range) -> list[Range]:
     """Return the offset ranges of the stream messages whose log positions are in `bodies`. This may read the disk."""
     found = []
-    for start, end in parts_outside(history.discarded, *bodies):
+    for start, end in subranges_not_in_set(history.discarded, *bodies):
         for run in (run for each in history.overlapping(start, end) for run in each.read(each.summary.offset)):
             first, stop = max(run.position, start - run.shift), min(run.position + run.count, end - run.shift)
             if first < stop and run.position + run.shift:

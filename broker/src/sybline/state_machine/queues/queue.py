@@ -365,7 +365,7 @@ class Queue(QueueMessages):
         """Return the contents in a canonical form, for comparing states."""
         saved = self._encode_options().get
         options = self.options, saved("declared_features")
-        policies = map(_dump_features, options) if expand is expand_rows else options
+        policies = map(_dump_non_limit_options, options) if expand is expand_rows else options
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.source.name if self.source is not None else "",
@@ -473,7 +473,7 @@ def _decode_declared(saved: QueuePage) -> Declared:
     )
 
 
-def _dump_features(features: QueueFeatures | None) -> Raw:
+def _dump_non_limit_options(features: QueueFeatures | None) -> Raw:
     """Encode the options as a dict, byte-identical to release 0.3.0.
 
     msgspec would give a struct of 16 or more fields a longer MessagePack map header.

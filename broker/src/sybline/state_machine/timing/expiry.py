@@ -64,7 +64,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             left -= used if state.version < versions.SEPARATE_TICK_BUDGETS else 0
         if state.version >= versions.QUEUES_TAKE_TURNS:
             overflow.drop_deferred_overflow(state)
-            unparking.retry_woken_queues(state)
+            unparking.retry_due_queues(state)
             vhosts.clean_up_deleted_vhost(state)
             policy_admin.refresh_policies_in_next_vhost(state)
             flow_control.apply_changed_group_limits(state)

@@ -76,7 +76,7 @@ def clean_up_deleted_vhost(state: State) -> None:
         state.busy_vhosts.remove(vhost.number)
 
 
-def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
+def decide_set_owner(state: State, _meta: Meta, command: SetClaim) -> Decision:
     """Handle SetClaim, a compare-and-set of which controller, such as the operator, manages a named object."""
     rejected = decide(state, command.caller, ManageAllQueues())
     if rejected is not None:

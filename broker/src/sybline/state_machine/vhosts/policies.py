@@ -136,7 +136,7 @@ class Policies:
 
     @classmethod
     def of(cls, policies: Iterable[CompiledPolicy]) -> "Policies":
-        """Build a standalone table that is not part of the state."""
+        """Build an indexed `Policies` from these policies, separate from the replicated state."""
         table = cls()
         for each in policies:
             table.rows.put((each.stored.is_operator, each.stored.name), each)

@@ -51,7 +51,7 @@ class SharedLimit(NamedTuple):
     total: Callable[[State], int] | None = None  # It is faster than the sum of all counts.
 
     def check(self, state: State, caller: Caller, added: int = 1) -> Rejected | None:
-        """Return a rejection unless the caller's virtual host may have `added` more."""
+        """Return a rejection if `added` more would exceed the virtual host's quota or the cluster's limit."""
         vhost, most = state.vhost_of(caller), self.most()
         own = added + self.used(state, vhost)
         if (rejected := check_share(self.what, most, vhost.max_share, own)) is not None:
@@ -63,7 +63,7 @@ class SharedLimit(NamedTuple):
         return Rejected(Reason.LIMIT, self.what, (most,))
 
 
-def _count_owned_roles(state: State, vhost: Vhost) -> int:
+def _count_per_user_roles(state: State, vhost: Vhost) -> int:
     """Count the per-user roles in a virtual host. Each controller-managed user has such a role (M-3)."""
     users = filter(None, map(state.accounts.user, state.ownership.users))
     return sum([per_user_role_name(user.name) in user.roles_in(vhost.number) for user in users])
@@ -94,7 +94,7 @@ NAMED_READERS: Final = SharedLimit(
     lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
 )
 OWNED_ROLES: Final = SharedLimit(
-    "roles", lambda: limits.ROLES_MAX, _count_owned_roles, lambda state: state.accounts.custom_role_count()
+    "roles", lambda: limits.ROLES_MAX, _count_per_user_roles, lambda state: state.accounts.custom_role_count()
 )
 # Without OWNED_ROLES, because counting them for each virtual host would visit all users each time.
 ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)

@@ -25,7 +25,7 @@ from zlib_ng.zlib_ng import crc32, crc32_combine
 
 from sybline import limits
 from sybline.storage.files import ReadableFile
-from sybline.util.binary import join_small_parts
+from sybline.util.binary import join_small_buffers
 
 LEVEL: Final = 3
 PACKED_BYTES_MIN: Final = 256  # smaller payloads do not compress well
@@ -137,7 +137,7 @@ def encode_records(seed: int, durable: int, committed: int, records: list[Record
             rest = _SUMMED.pack(size, ENTRY, record.kind, record.index, record.term)
             crc = crc32_combine(crc32(rest, seed), payload_checksum(record), size)
             parts += (_CRC.pack(crc) + rest, record.payload)
-    return join_small_parts(parts)
+    return join_small_buffers(parts)
 
 
 def encode_entry(seed: int, entry: Entry, packed: bytes | None = None) -> list[bytes]:

@@ -13,7 +13,7 @@ from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES
 from sybline.api.engines.nghttp2.timers import CoarseTimers
 from sybline.util.port_slots import PortUsage
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
-from sybline.util.turn_budget import Lane
+from sybline.util.turn_budget import ConnectionWorkQueue
 
 
 class MethodRoute(NamedTuple):
@@ -35,7 +35,7 @@ class PortState:
         self.listener = listener
         self.loop = asyncio.get_running_loop()
         self.warnings = RateLimitedWarnings()
-        self.lane = Lane()
+        self.lane = ConnectionWorkQueue()
         self.usage = PortUsage("gRPC connections", listener.connections_max)
         self.timers = CoarseTimers()
         self.decompressor = Decompressor(listener.request_bytes_max)

@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.tls.grpc_credentials import ALPN_HTTP2
 from sybline.tls.streams import RECORD_BYTES, TlsStream
 from sybline.util.operating_system import count_unacknowledged_bytes
-from sybline.util.turn_budget import Lane
+from sybline.util.turn_budget import ConnectionWorkQueue
 
 log = structlog.get_logger(__name__)
 
@@ -42,7 +42,7 @@ class GrpcWire(asyncio.Protocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, events: WireEvents, tls: ssl.SSLContext | None, lane: Lane) -> None:
+    def __init__(self, events: WireEvents, tls: ssl.SSLContext | None, lane: ConnectionWorkQueue) -> None:
         self._events = events
         self._loop = asyncio.get_running_loop()
         self.peer = ""  # The client's address, as gRPC writes it.

@@ -70,7 +70,7 @@ def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] 
     return None if headers is None else (exchange, name, without_cc_routing(headers))
 
 
-def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
+def route_fifo_key(state: State, queue: Queue, key: int) -> LaneRoute | None:
     """Return the key of a dead letter's lane (its per-route FIFO), or None if that needs data from the log."""
     if not queue.options.routes_dead_letters:
         return LaneRoute()

@@ -71,12 +71,12 @@ def register_dead_letter_waits(state: State, queue: Queue) -> None:
         causes = (remaining_dead_letter_budget(state, queue) and blocking_events(state, queue, first)) or (TICK,)
         if ROUTES in causes:
             state.moved_dead_letters += planning_cost(state, queue, first.span.key)
-            causes += () if passing.find_lane(state, queue, first.span.key) is None else (TICK,)
+            causes += () if passing.find_route_fifo(state, queue, first.span.key) is None else (TICK,)
     elif queue.found_keys:
         queue.mark_dirty()
         queue.found_keys = {}
     was_stuck = state.waits.has_blocked_dead_letters(queue.number)
-    state.waits.set_awaited_events(queue.number, causes + passing.events_awaited_by_lanes(state, queue))
+    state.waits.set_awaited_events(queue.number, causes + passing.events_awaited_by_route_fifos(state, queue))
     if was_stuck and not state.waits.has_blocked_dead_letters(queue.number):
         state.waits.wake(queue.number)  # It can drop its oldest messages again.
 
@@ -114,7 +114,7 @@ def unpark(state: State, queue: Queue, budget: int) -> int:
             if cause in state.waits.woken:  # The queue's turn is still to come, or it may be deleted before that.
                 queue.parked.wake(cause)
         # Many lanes must not keep the line waiting.
-        used = passing.retry_woken_lanes(
+        used = passing.retry_due_route_fifos(
             state, queue, (budget + 1) // 2 if queue.parked.has_main_fifo_messages else budget
         )
     return used + _drain_parked_fifo(state, queue, budget - used)
@@ -124,7 +124,7 @@ def _drain_parked_fifo(state: State, queue: Queue, budget: int) -> int:
     left = budget
     while left > 0 and (first := queue.parked.first()) is not None:
         moved = move_dead_letters(state, queue, first.span, first.reason, min(left, first.span.count), is_parked=True)
-        if not (used := moved or passing.move_to_lane_if_blocked(state, queue, first, left)):
+        if not (used := moved or passing.move_to_route_fifo_if_blocked(state, queue, first, left)):
             break
         left -= used
     return budget - left

@@ -173,7 +173,7 @@ def _events_awaited_to_keep_order(state: State, queue: Queue, key: int, takers: 
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:
         return ()
-    route = dead_letter_routes.lane_route(state, queue, key)
+    route = dead_letter_routes.route_fifo_key(state, queue, key)
     if route is None or not lanes.has_room(route):
         return ()
     if lanes.first(route) is not None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues.dead_lettering import moving
-from sybline.state_machine.queues.dead_lettering.dead_letter_routes import lane_route
+from sybline.state_machine.queues.dead_lettering.dead_letter_routes import route_fifo_key
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.lanes import LaneRoute
@@ -18,24 +18,24 @@ from sybline.state_machine.state import State
 _LISTS_PER_MOVE: Final = 100  # Putting a queue on this many wait lists takes as long as one move.
 
 
-def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
-    """Return the route of the lane for a dead letter, or None if it must stay at the head of the main FIFO."""
-    if state.version < versions.DEAD_LETTER_LANES or (route := lane_route(state, queue, key)) is None:
+def find_route_fifo(state: State, queue: Queue, key: int) -> LaneRoute | None:
+    """Return the route whose FIFO should hold a blocked dead letter, or None if it must stay first in the main FIFO."""
+    if state.version < versions.DEAD_LETTER_LANES or (route := route_fifo_key(state, queue, key)) is None:
         return None
     if (lanes := queue.parked.lanes) is None:
         return None if route == LaneRoute() else route  # All others would have the same route.
     return route if lanes.has_room(route) else None
 
 
-def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budget: int) -> int:
-    """Move the first parked range to its per-route lane if it is blocked, and return the budget used."""
+def move_to_route_fifo_if_blocked(state: State, queue: Queue, first: ParkedRange, budget: int) -> int:
+    """Move the oldest pending dead letters to their route's FIFO if they are blocked. Return the work budget used."""
     span = first.span
-    route = find_lane(state, queue, span.key) if moving.remaining_dead_letter_budget(state, queue) else None
+    route = find_route_fifo(state, queue, span.key) if moving.remaining_dead_letter_budget(state, queue) else None
     if route is None or ROUTES not in (causes := moving.blocking_events(state, queue, first)):
         return 0
     most = min(span.count, budget * moving.PLANNED_PER_MOVE)
-    messages = next((at for at in range(1, most) if lane_route(state, queue, span.key + at) != route), most)
-    queue.parked.move_to_lane(first, messages, route, tuple(each for each in causes if each != TICK))
+    messages = next((at for at in range(1, most) if route_fifo_key(state, queue, span.key + at) != route), most)
+    queue.parked.move_to_route_fifo(first, messages, route, tuple(each for each in causes if each != TICK))
     if TICK in causes and queue.parked.lanes is not None and not queue.parked.lanes.is_retrying_all:
         queue.parked.wake(ROUTES)
     return _charge_move_budget(
@@ -43,8 +43,8 @@ def move_to_lane_if_blocked(state: State, queue: Queue, first: ParkedRange, budg
     )
 
 
-def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
-    """Retry the lanes whose awaited event has occurred, and return the budget used."""
+def retry_due_route_fifos(state: State, queue: Queue, budget: int) -> int:
+    """Retry the per-route FIFOs of dead letters that may no longer be blocked. Return the work budget used."""
     used = 0
     while (
         used < budget
@@ -72,7 +72,7 @@ def retry_woken_lanes(state: State, queue: Queue, budget: int) -> int:
     return used
 
 
-def events_awaited_by_lanes(state: State, queue: Queue) -> Causes:
+def events_awaited_by_route_fifos(state: State, queue: Queue) -> Causes:
     """Return the events that could unblock a queue's per-route FIFOs, plus TICK if a retry is already due."""
     if (lanes := queue.parked.lanes) is None:
         return ()

@@ -22,7 +22,7 @@ def has_parked_work(state: State) -> bool:
     return any(dead_letters.can_unpark(state, queue) for queue in state.unparking.values())
 
 
-def retry_woken_queues(state: State) -> None:
+def retry_due_queues(state: State) -> None:
     """Retry the parked dead letters of queues whose awaited event has occurred, within the budget of a Tick command."""
     waits = state.waits
     share = max(MOVES_PER_TICK_MAX // TURNS_PER_TICK_MAX, MOVES_PER_TICK_MAX // max(1, sum(waits.woken.values())))
@@ -36,7 +36,7 @@ def retry_woken_queues(state: State) -> None:
             continue
         if not moving.remaining_dead_letter_budget(state, state.numbers[next(iter(waits.lists[cause]))]):
             return
-        queue, moved_before = state.numbers[waits.next_woken_queue(cause)], state.moved_dead_letters
+        queue, moved_before = state.numbers[waits.next_queue_to_retry(cause)], state.moved_dead_letters
         queue.parked.wake(cause)
         dead_letters.unpark(state, queue, min(share, left))
         dead_letters.register_dead_letter_waits(state, queue)
@@ -85,7 +85,7 @@ def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetter
         queue.mark_dirty()
         queue.found_keys = {key: (routing_key, headers) for key, routing_key, headers in command.routing_keys}
         # Other queues that lack keys come first now.
-        state.waits.set_awaited_events(queue.number, (TICK, *passing.events_awaited_by_lanes(state, queue)))
+        state.waits.set_awaited_events(queue.number, (TICK, *passing.events_awaited_by_route_fifos(state, queue)))
         return Done()
 
     return change

@@ -64,7 +64,7 @@ class WaitLists:
         if cause in self.lists:
             self.woken[cause] = len(self.lists[cause])
 
-    def next_woken_queue(self, cause: int) -> int:
+    def next_queue_to_retry(self, cause: int) -> int:
         """Return the number of the next queue to retry for the event `cause`, in round-robin order."""
         waiting = self.lists[cause]
         if owed := min(self.woken.pop(cause), len(waiting)) - 1:

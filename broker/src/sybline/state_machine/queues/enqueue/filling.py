@@ -7,13 +7,13 @@ from itertools import accumulate
 from sybline.state_machine import versions
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
-from sybline.state_machine.queues.enqueue.parts import Part, count_messages_and_bytes
+from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, count_messages_and_bytes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
 
-def accept_what_fits(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+def accept_what_fits(state: State, parts: Sequence[SameKeyMessages], loads: dict[Queue, Load]) -> KeyRejected | None:
     """Accept the longest prefix of a routing key's messages that fits into all its queues, and reject the rest.
 
     The accepted messages are added to `loads`.
@@ -34,7 +34,7 @@ def accept_what_fits(state: State, parts: Sequence[Part], loads: dict[Queue, Loa
 class _PrefixSums:
     """Prefix sums of a publish: the count and bytes of its first N messages, for any N."""
 
-    def __init__(self, parts: Sequence[Part]) -> None:
+    def __init__(self, parts: Sequence[SameKeyMessages]) -> None:
         self._parts = parts
         self._before = list(accumulate((count_messages_and_bytes((part,)) for part in parts), initial=NO_LOAD))
         self._firsts = [load.messages for load in self._before]
@@ -66,7 +66,9 @@ def _find_accepted_prefix(state: State, prefixes: _PrefixSums, loads: dict[Queue
     return stored, full
 
 
-def _accept_by_size_runs(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+def _accept_by_size_runs(
+    state: State, parts: Iterable[SameKeyMessages], loads: dict[Queue, Load]
+) -> KeyRejected | None:
     """Like `accept_what_fits`, for state versions before 5.
 
     Those check the limits once per sequence of equally sized messages.

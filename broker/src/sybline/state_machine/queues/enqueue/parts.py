@@ -34,7 +34,7 @@ from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.binary import NUMBERS, column_from_bytes
 
 
-class Part(NamedTuple):
+class SameKeyMessages(NamedTuple):
     """Consecutive messages with one routing key, and their options."""
 
     run: EnqueueRun
@@ -43,7 +43,7 @@ class Part(NamedTuple):
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
     header_bytes: int = 0  # See `MessageAttributes`.
 
-    def head(self, messages: int) -> "Part":
+    def head(self, messages: int) -> "SameKeyMessages":
         """Return a part with only the first messages of this one."""
         run = EnqueueRun(self.run.key_number, messages, self.run.size_bytes)
         return self._replace(run=run, own_sizes=self.own_sizes and self.own_sizes[:messages])
@@ -56,7 +56,7 @@ class Part(NamedTuple):
             yield from ((len(list(same)), size_bytes) for size_bytes, same in groupby(self.own_sizes))
 
 
-def count_messages_and_bytes(parts: Iterable[Part]) -> Load:
+def count_messages_and_bytes(parts: Iterable[SameKeyMessages]) -> Load:
     """Return the message count and bytes that these parts add to each of their queues."""
     messages = body_bytes = largest_bytes = scheduled = scheduled_bytes = 0
     for run, own_sizes, _, due_ms, _ in parts:
@@ -72,13 +72,19 @@ def count_messages_and_bytes(parts: Iterable[Part]) -> Load:
 
 
 # --- reading ---
-def split_frame_into_parts(state: State, command: EnqueueFrame) -> list[Part]:
-    """Split a published batch into `Part`s. Raise ValueError if it is malformed."""
+def split_batch_into_same_key_messages(state: State, command: EnqueueFrame) -> list[SameKeyMessages]:
+    """Split a published batch into `SameKeyMessages`. Raise ValueError if it is malformed."""
     own_sizes = _read_per_message_sizes(command)
     if not command.delivery_options:
-        return list(map(Part, command.runs, own_sizes))
+        return list(map(SameKeyMessages, command.runs, own_sizes))
     return list(
-        map(Part, command.runs, own_sizes, command.delivery_options, _due_times_ms(state, command.delivery_options))
+        map(
+            SameKeyMessages,
+            command.runs,
+            own_sizes,
+            command.delivery_options,
+            _due_times_ms(state, command.delivery_options),
+        )
     )
 
 
@@ -97,7 +103,9 @@ def counts_all_headers(queue: Queue) -> bool:
     return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
 
 
-def with_header_sizes(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
+def with_header_sizes(
+    parts: list[SameKeyMessages], headers: HeaderColumns, uncounted_bytes: int
+) -> list[SameKeyMessages]:
     """Return the parts with `header_bytes` set to the average header size per message.
 
     Headers of at most `uncounted_bytes` count as 0.
@@ -121,7 +129,10 @@ def _due_times_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> 
 
 
 def _read_per_message_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
-    """Return each run's per-message sizes, or None for a uniform run. Raise ValueError if the frame is malformed."""
+    """Return the body sizes for each sequence of same-key messages, or None where all are equal.
+
+    Raise ValueError if the publish batch is malformed.
+    """
     sizes = column_from_bytes(NUMBERS, command.sizes)
     found: list[array[int] | None] = []
     messages = total = at = 0
@@ -148,12 +159,12 @@ def _read_per_message_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
 
 
 def are_options_valid(options: DeliveryOptions) -> bool:
-    """Return whether all values are in their ranges."""
+    """Return whether the priority, TTL, delay and delivery time are in range."""
     is_in_range = 0 <= options.priority <= limits.PRIORITY_MAX and 0 <= options.ttl_ms <= limits.TTL_MS_MAX
     return is_in_range and options.delay_ms >= 0 <= options.deliver_at_ms
 
 
-def check_runs(command: Enqueue) -> None:
+def validate_unary_publish(command: Enqueue) -> None:
     """Raise ValueError unless the counts, sizes and key indexes of a unary publish are valid and match its bodies."""
     messages = total = 0
     for run in command.runs:
@@ -172,13 +183,13 @@ def count_messages(command: Enqueue) -> int:
     if isinstance(command, EnqueueFrame):
         _read_per_message_sizes(command)
     else:
-        check_runs(command)
+        validate_unary_publish(command)
     return sum(run.count for run in command.runs)
 
 
 # --- storing ---
-def store_parts(
-    state: State, meta: Meta, destinations: Destinations, parts: Sequence[Part], first: Mapping[int, int]
+def store_messages_in_target_queues(
+    state: State, meta: Meta, destinations: Destinations, parts: Sequence[SameKeyMessages], first: Mapping[int, int]
 ) -> list[KeyRejected]:
     """Append the messages to their target queues, and return a rejection for each full queue that skipped some.
 
@@ -193,7 +204,7 @@ def store_parts(
     stored: dict[int, int] = {}  # By key number.
     routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key (R-7).
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
-    measured: list[Part] = []  # The parts with the sizes of all their headers, once a stream needs those.
+    measured: list[SameKeyMessages] = []  # The parts with the sizes of all their headers, once a stream needs those.
     for at, (run, own_sizes, delivery_options, due_ms, header_bytes) in enumerate(parts):
         number, messages = run.key_number, run.count
         before = stored.get(number, 0)
@@ -259,7 +270,7 @@ def _needs_cc_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
 
 
 def _try_store_delayed_fast_path(
-    state: State, destinations: Destinations, parts: Sequence[Part], position: int
+    state: State, destinations: Destinations, parts: Sequence[SameKeyMessages], position: int
 ) -> bool:
     """Fast path for messages whose only option is a delay. Return False, with no change, if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
@@ -287,7 +298,7 @@ def _try_store_delayed_fast_path(
 
 
 def _count_fitting(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
-    """Return how many leading messages of a run fit."""
+    """Return how many messages, from the first on, fit within the queue's length and byte limits."""
     if own_sizes is None:
         return queue.free_capacity(size_bytes)
     if not queue.config.max_bytes:

@@ -21,12 +21,12 @@ from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.enqueue.parts import (
-    Part,
-    check_runs,
+    SameKeyMessages,
     count_messages_and_bytes,
     header_counting_threshold,
-    split_frame_into_parts,
-    store_parts,
+    split_batch_into_same_key_messages,
+    store_messages_in_target_queues,
+    validate_unary_publish,
     with_header_sizes,
 )
 from sybline.state_machine.queues.queue import Queue
@@ -57,7 +57,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     rejected = decide(state, caller, PerformAction(action, command.routing_keys))
     if rejected is not None:
         return rejected
-    check_runs(command)
+    validate_unary_publish(command)
     if command.idempotency_key:
         earlier = reply_to_duplicate(state, command)
         if earlier is not None:
@@ -67,7 +67,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     if any(key not in keys for key in command.routing_keys):
         unknown = [key for key in command.routing_keys if key not in keys]
         return Rejected(Reason.KEY_NOT_FOUND, unknown[0], tuple(unknown[:_KEYS_NAMED_MAX]))
-    rejected = check_run_count(_count_runs(vhost, command))
+    rejected = check_run_count(_count_added_records(vhost, command))
     if rejected is not None:
         return rejected
     loads = _load_per_queue(vhost, command)
@@ -91,7 +91,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
-    parts = split_frame_into_parts(state, command)
+    parts = split_batch_into_same_key_messages(state, command)
     user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
     if producer:
         last = state.producers.last_sequence(user, producer)
@@ -112,7 +112,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
 
     def change() -> AnyReply:
         first = {number: each.stored for number, each in rejections.items()}
-        skips = store_parts(state, meta, destinations, parts, first)
+        skips = store_messages_in_target_queues(state, meta, destinations, parts, first)
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
             _count_queue_full_rejections(state, command, destinations, rejections)
@@ -130,14 +130,14 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
 
 
 def _rejections_by_routing_key(
-    state: State, destinations: Destinations, parts: Sequence[Part]
+    state: State, destinations: Destinations, parts: Sequence[SameKeyMessages]
 ) -> dict[int, KeyRejected]:
     """Return the rejections of a message batch (frame), keyed by the index of the routing key.
 
     If only some of a key's messages fit, those are stored. Otherwise a frame that combines many publishers' messages
     might never fit into a small queue, however often they retry.
     """
-    by_key: dict[int, list[Part]] = defaultdict(list)
+    by_key: dict[int, list[SameKeyMessages]] = defaultdict(list)
     for part in parts:
         by_key[part.run.key_number].append(part)
     rejections: dict[int, KeyRejected] = {}
@@ -194,7 +194,7 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
     )
 
 
-def _truncate_at_excessive_delay(state: State, parts: list[Part]) -> KeyRejected | None:
+def _truncate_at_excessive_delay(state: State, parts: list[SameKeyMessages]) -> KeyRejected | None:
     """Truncate `parts` at the first one whose delay exceeds the limit, and return its rejection, or None (F-1).
 
     The check depends on the current time. It runs here and not in the API, so that its result is recorded and a resent
@@ -291,7 +291,7 @@ def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
     return Enqueued(found, duplicate=True) if isinstance(found, int) else found
 
 
-def _count_runs(vhost: Vhost, command: Enqueue) -> int:
+def _count_added_records(vhost: Vhost, command: Enqueue) -> int:
     """Return how many message records the publish adds to all queues, as a measure of how long applying it blocks."""
     queues = [len(vhost.routing.keys[key]) for key in command.routing_keys]
     return sum(queues[run.key_number] for run in command.runs)
@@ -299,9 +299,9 @@ def _count_runs(vhost: Vhost, command: Enqueue) -> int:
 
 def _load_per_queue(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
     """Return the messages that each queue would get, in the order in which the batch reaches the queues."""
-    by_key: dict[int, list[Part]] = defaultdict(list)
+    by_key: dict[int, list[SameKeyMessages]] = defaultdict(list)
     for run in command.runs:
-        by_key[run.key_number].append(Part(run))
+        by_key[run.key_number].append(SameKeyMessages(run))
     loads: dict[Queue, Load] = {}
     for number, parts in by_key.items():
         load = count_messages_and_bytes(parts)
@@ -334,7 +334,9 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 
 
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
-    store_parts(state, meta, Destinations(command, {}), list(map(Part, command.runs)), {})
+    store_messages_in_target_queues(
+        state, meta, Destinations(command, {}), list(map(SameKeyMessages, command.runs)), {}
+    )
     if command.idempotency_key:
         scope = state.accounts.dedup_namespace_of(command.caller)
         state.idempotency.store(scope, command.idempotency_key, command.digest, meta.index, state.now_ms)

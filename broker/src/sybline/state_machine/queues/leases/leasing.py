@@ -370,7 +370,7 @@ def _take_round_robin(
                 span = next(fresh.iterate())
                 if _trim_to_capacity(queue, span, span.count if top < priority else 1, capacity):
                     fresh.remove(span.key, span.count)
-                    turns.end_ungrouped_turn(priority)
+                    turns.rotate_ungrouped_to_back(priority)
                     yield span
             elif (taken := _take_from_next_groups(queue, turns, top, ungrouped, capacity)) is not None:
                 yield taken

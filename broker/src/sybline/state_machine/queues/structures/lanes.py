@@ -27,7 +27,7 @@ class LaneRoute(NamedTuple):
     headers: bytes | None = None  # None if no exchange reads them, and they have no further keys.
 
 
-class _Lane(NamedTuple):
+class _RouteFifo(NamedTuple):
     route: LaneRoute
     causes: Causes  # ROUTES, and the queues that lack room.
 
@@ -48,17 +48,17 @@ class LanesPages(Stored, frozen=True):
     due: list[int]
 
 
-_lanes_decoder = msgpack.Decoder(dict[int, _Lane])
+_lanes_decoder = msgpack.Decoder(dict[int, _RouteFifo])
 _rows_decoder = msgpack.Decoder(dict[int, _Row])
 
 
-class Lanes:
+class RouteFifos:
     """One queue's lanes. Message ranges are identified by their end key, which removals at the front do not change."""
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
         self._owner = owner
-        self._lanes: Table[int, _Lane] = Table(_ROWS_PER_PAGE, msgpack.encode)  # By the ticket that opened each.
+        self._lanes: Table[int, _RouteFifo] = Table(_ROWS_PER_PAGE, msgpack.encode)  # By the ticket that opened each.
         self._rows: Table[int, _Row] = Table(_ROWS_PER_PAGE, msgpack.encode)
         self._last_ticket = 0
         # After a change of routes, a sweep tries every lane once. This is its next ticket, or 0 between sweeps.
@@ -113,7 +113,7 @@ class Lanes:
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
-    def lanes_not_waiting_behind_others(self) -> Iterator[tuple[LaneRoute, Causes]]:
+    def fifos_not_waiting_behind_others(self) -> Iterator[tuple[LaneRoute, Causes]]:
         """Yield each lane that is the oldest waiter for every target queue in which it needs room."""
         for ticket, end in self._firsts.get(ROUTES, ()):
             lane = self._lanes[self._rows[end].lane]
@@ -127,7 +127,7 @@ class Lanes:
         self._last_ticket += 1
         number = self._numbers.get(route, self._last_ticket)
         if number not in self._lanes:
-            self._lanes.put(number, _Lane(route, causes))
+            self._lanes.put(number, _RouteFifo(route, causes))
         self._rows.put(end, _Row(self._last_ticket, number, reason))
         self._index(number, end)
 
@@ -163,18 +163,18 @@ class Lanes:
         del self._numbers[route], self._ends[number]
         self._header_bytes -= len(route.headers or b"")
 
-    def _head_ticket_and_end_key(self, number: int) -> tuple[int, int]:
+    def _head_sequence_and_end_key(self, number: int) -> tuple[int, int]:
         end = self._ends[number][0]
         return self._rows[end].ticket, end
 
     def _index_awaited_events(self, number: int) -> None:
         for cause in self._lanes[number].causes:
-            insort(self._firsts.setdefault(cause, []), self._head_ticket_and_end_key(number))
+            insort(self._firsts.setdefault(cause, []), self._head_sequence_and_end_key(number))
 
     def _unindex_awaited_events(self, number: int) -> None:
         for cause in self._lanes[number].causes:
             firsts = self._firsts[cause]
-            del firsts[bisect_left(firsts, self._head_ticket_and_end_key(number))]
+            del firsts[bisect_left(firsts, self._head_sequence_and_end_key(number))]
             if not firsts:
                 del self._firsts[cause]
             if cause != ROUTES:  # The next in line for that queue may fit.
@@ -211,12 +211,12 @@ class Lanes:
         number = self._numbers[route]
         if causes != self._lanes[number].causes:
             self._unindex_awaited_events(number)
-            self._lanes.put(number, _Lane(route, causes))
+            self._lanes.put(number, _RouteFifo(route, causes))
             self._index_awaited_events(number)
         elif not self._sweep_from:
             del self._due[next(iter(self._due))]  # The other lanes wait behind it for the same room.
         if self._sweep_from:
-            self._sweep_from = self._head_ticket_and_end_key(number)[0] + 1
+            self._sweep_from = self._head_sequence_and_end_key(number)[0] + 1
 
     # --- checkpoints ---
     def _build_pages(self, lanes: bytes, rows: bytes) -> LanesPages:

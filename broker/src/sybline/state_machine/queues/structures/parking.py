@@ -11,7 +11,7 @@ from msgspec import Struct, msgpack
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Part
 from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
-from sybline.state_machine.queues.structures.lanes import LaneRoute, Lanes, LanesPages
+from sybline.state_machine.queues.structures.lanes import LaneRoute, LanesPages, RouteFifos
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.versions import Stored
 
@@ -52,7 +52,7 @@ class ParkedMessages:
         self._order: Table[int, str] = Table(_PARKED_PER_PAGE, _encode_order)
         self.spans = RangeSet(owner)
         self.owner = owner
-        self.lanes: Lanes | None = None  # They are never empty.
+        self.lanes: RouteFifos | None = None  # They are never empty.
 
     @property
     def messages(self) -> int:
@@ -92,11 +92,11 @@ class ParkedMessages:
         self.spans.add(parked.span)
         self._order.put(parked.span.end, parked.reason)
 
-    def move_to_lane(self, first: ParkedRange, messages: int, route: LaneRoute, causes: Causes) -> None:
+    def move_to_route_fifo(self, first: ParkedRange, messages: int, route: LaneRoute, causes: Causes) -> None:
         """Move leading messages of the main FIFO's first range to the lane of their route."""
         span = self.take(first.span.key, messages)
         self.spans.add(span)
-        self.lanes = self.lanes or Lanes(self.owner)
+        self.lanes = self.lanes or RouteFifos(self.owner)
         self.lanes.add(route, span.end, first.reason, causes)
 
     def split(self, key: int) -> None:
@@ -156,5 +156,5 @@ class ParkedMessages:
         self._order.load(saved.order, reader, _order_decoder.decode)
         self.spans.load_pages(saved.spans, reader)
         if lanes is not None:
-            self.lanes = Lanes(self.owner)
+            self.lanes = RouteFifos(self.owner)
             self.lanes.load_pages(lanes, reader)

@@ -53,7 +53,7 @@ class GroupRoundRobin:
         # has restarted, so no command may read it.
         self.deliverable = 0
 
-    def _next_round_robin_ticket(self, priority: int) -> int:
+    def _next_round_robin_sequence(self, priority: int) -> int:
         self._owner.mark_dirty()
         self._issued += 1
         return self._issued * _PRIORITIES + priority
@@ -63,13 +63,13 @@ class GroupRoundRobin:
         if group.ticket and group.ticket % _PRIORITIES != priority:
             self.remove(group)
         if not group.ticket:
-            group.ticket = self._next_round_robin_ticket(priority)
+            group.ticket = self._next_round_robin_sequence(priority)
             self._fifo_for(priority).append(group.ticket, 1, number)
         self._update_deliverable_count(group)
 
     def schedule_new_groups(self, groups: dict[int, MessageGroup], priority: int) -> None:
         """Like `schedule_group`, for many unscheduled groups that have one message each."""
-        first = self._next_round_robin_ticket(priority)
+        first = self._next_round_robin_sequence(priority)
         self._issued += len(groups) - 1
         tickets = range(first, first + len(groups) * _PRIORITIES, _PRIORITIES)
         self._fifo_for(priority).extend(tickets, [1] * len(groups), list(groups))
@@ -94,9 +94,9 @@ class GroupRoundRobin:
             self.deliverable -= group.deliverable
             group.ticket = group.deliverable = 0
 
-    def end_ungrouped_turn(self, priority: int) -> None:
+    def rotate_ungrouped_to_back(self, priority: int) -> None:
         """Move a priority's ungrouped messages, which share one round-robin slot, to the back of the order."""
-        self.ungrouped[priority] = self._next_round_robin_ticket(priority)
+        self.ungrouped[priority] = self._next_round_robin_sequence(priority)
 
     def top_priority(self) -> int:
         """Return the highest priority that has a scheduled group, or -1 if there is none."""
