@@ -40,7 +40,7 @@ def _digest(binding: Binding) -> bytes:
 
 def declare_over_amqp(caller: Caller, name: str, arguments: Mapping[str, object]) -> AnyCommand:
     """Return the command that the AMQP listener makes of a declaration."""
-    options = queue_options(arguments).with_defaults(_UNLIMITED).with_builtin_defaults()
+    options = queue_options(arguments).with_defaults(_UNLIMITED).completed()
     features = QueueFeatures(**options.non_limit_options())
     return commands.DeclareQueue(
         caller,
@@ -157,7 +157,7 @@ class RandomUsers:
             return declare_over_amqp(self._caller, name, self.scenario.arguments[name])
         key, has_own, drawn = self.scenario.draw_queue(name)
         options = QueueOptions(**drawn)
-        features = QueueFeatures(**options.with_builtin_defaults().non_limit_options())
+        features = QueueFeatures(**options.completed().non_limit_options())
         return commands.DeclareQueue(
             self._caller, name, key, dead_letter=has_own, features=features, **options.to_stored()
         )

@@ -35,7 +35,7 @@ from tests.support.python_client import connect
 
 pytestmark = pytest.mark.slow
 SET_DEFAULTS = "settings set queues.deliveries=5 queues.messages=500 queues.bytes=9000"
-DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5).with_builtin_defaults()
+DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5).completed()
 POLICY: dict[str, Any] = {
     "overflow": "drop_oldest",
     "limits_exclude_unacked": True,

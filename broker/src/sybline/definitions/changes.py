@@ -178,9 +178,7 @@ def _queue_definition_warnings(current: Definitions, wanted: Definitions) -> Ite
             yield f"queue {name} has no routing key, but a new queue needs one: it gets its name"
         for side in (side for side in SIDES if queue.get(side) == []):
             yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
-        warnings = find_warnings(
-            QueueOptions.from_definitions_entry(queue), has_exchange=has_exchange, has_route=has_route
-        )
+        warnings = find_warnings(QueueOptions.from_keys(queue), has_exchange=has_exchange, has_route=has_route)
         yield from (f"queue {name}: {warning}" for warning in (*warnings, *argument_warnings(queue)))
 
 

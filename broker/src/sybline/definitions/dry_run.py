@@ -180,7 +180,7 @@ class _ScratchCluster:
             DeleteQueue(caller, owner),
         ):
             self._log.apply(command)
-        return {"routing_keys": [], **QueueOptions(max_messages=1).to_definitions_entry()}
+        return {"routing_keys": [], **QueueOptions(max_messages=1).to_keys()}
 
     def log_in(self, user: str) -> InProcessClient:
         """Return a client with a session of this user."""

@@ -268,7 +268,7 @@ class Definitions:
             if owner is None:
                 # A limit of 0 must be written only where the settings or an argument would give the queue one.
                 unset = (key for key in LIMIT_KEYS if not _export_setting(self.settings.get(f"queues.{key}", "")))
-                overrides = queue_request_from_entry(queue).read_arguments().to_definitions_entry().get
+                overrides = queue_request_from_entry(queue).read_arguments().to_keys().get
                 implied = [key for key in unset if queue[key] == 0 and not overrides(key)]
                 queues[name] = {key: value for key, value in queue.items() if key not in implied}
             elif not _is_implicit_dead_letter_queue(queue, self.queues[owner]):
@@ -326,7 +326,7 @@ def _is_implicit_dead_letter_queue(dead_letters: Definition, owner: Definition) 
     """
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
-    has_features = bool(QueueOptions.from_definitions_entry(dead_letters).non_limit_options())
+    has_features = bool(QueueOptions.from_keys(dead_letters).non_limit_options())
     return not (has_own_limits or has_features or is_restricted or dead_letters["routing_keys"])
 
 
@@ -388,7 +388,7 @@ def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition
     """Convert a Queue message from the API to its entry in a definitions file."""
     defined: Definition = {
         "routing_keys": [*queue.routing_keys],
-        **QueueOptions.from_queue(queue).to_definitions_entry(),
+        **QueueOptions.from_queue(queue).to_keys(),
     }
     if state_version >= DEFINITIONS_SINCE and queue.routing_keys and not queue.dead_letters_of:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
@@ -426,7 +426,7 @@ def queue_request_from_entry(queue: Definition) -> QueueRequest:
         durable=queue.get("durable", True),
         arguments=queue.get("arguments", {}),
         dead_letters=bool(queue.get("dead_letters")),
-        options=QueueOptions.from_definitions_entry(queue),
+        options=QueueOptions.from_keys(queue),
         defaults=QueueOptions(**queue.get("defaults", {})),
     )
 

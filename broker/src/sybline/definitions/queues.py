@@ -42,11 +42,11 @@ def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
             # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
             _check_dead_letter_queue(name, given)
             yield from _plan_dead_letter_queue_update(
-                name, has, given, current.queues[owner] if owner else defaults.to_definitions_entry()
+                name, has, given, current.queues[owner] if owner else defaults.to_keys()
             )
         else:
             definition = _desired_definition(name, given, has or {}, defaults)
-            queue = {**given, **QueueOptions(**derive_options(definition, {})).to_definitions_entry()}
+            queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
             queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
             keeps_pause = has is not None and not queue_request_from_entry(given).specifies_paused
             is_stored = current.state_version >= DEFINITIONS_SINCE
@@ -116,7 +116,7 @@ def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition
 
 def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition | None) -> Iterator[Change]:
     fields = {"name": name, "routing_keys": queue["routing_keys"], "dead_letters": queue.get("dead_letters")}
-    options, action = QueueOptions.from_definitions_entry(queue), f"create queue {name}"
+    options, action = QueueOptions.from_keys(queue), f"create queue {name}"
     if definition is not None:
         request = queues_pb2.DefineQueueRequest(**fields, definition=_build_definition(definition))
         yield Change(action, "Queues.DefineQueue", request)
@@ -154,7 +154,7 @@ def _check_dead_letter_queue(name: str, given: Definition) -> None:
     for key in (key for key in ("type", "durable", "arguments", "defaults") if key in given):
         raise InvalidDefinitions(f"queue {name} is a dead-letter queue, which cannot have {key}")
     try:
-        check_dead_letter_queue(QueueOptions.from_definitions_entry(given))
+        check_dead_letter_queue(QueueOptions.from_keys(given))
     except InvalidOption as error:
         raise InvalidDefinitions(f"queue {name}: {error}") from error
 
@@ -217,7 +217,7 @@ def _format_option_sources(definition: QueueDefinition, options: set[str]) -> di
 
 def _plan_limits(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({named: str(each[key]) for key, named in LIMIT_NAMES.items() if each.get(key)} for each in (has, queue))
-    differences, options = format_differences(old, new), QueueOptions.from_definitions_entry(queue)
+    differences, options = format_differences(old, new), QueueOptions.from_keys(queue)
     if differences and options.has_zero_length_limit:  # UpdateQueue would take the 0 for the default.
         yield Change(
             f"limits of queue {name}",
@@ -232,9 +232,7 @@ def _plan_limits(name: str, has: Definition, queue: Definition) -> Iterator[Chan
 
 def _plan_non_limit_options(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     """Yield the change to a queue's options other than limits. Omitted options are reset to their defaults."""
-    old, new = (
-        QueueOptions.from_definitions_entry(each).with_builtin_defaults().non_limit_options() for each in (has, queue)
-    )
+    old, new = (QueueOptions.from_keys(each).completed().non_limit_options() for each in (has, queue))
     changed = [each for each in FEATURE_FIELDS if old[each.name] != new[each.name]]
     for each in (each for each in changed if each.is_fixed):
         raise InvalidDefinitions(
@@ -264,4 +262,4 @@ def _format_access_entries(entries: list[str]) -> str:
 
 
 def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:
-    return queues_pb2.QueueLimits(**QueueOptions.from_definitions_entry(queue).to_limits())
+    return queues_pb2.QueueLimits(**QueueOptions.from_keys(queue).to_limits())

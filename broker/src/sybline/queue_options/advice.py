@@ -27,7 +27,7 @@ def find_warnings(
         has_route: Returns whether a dead letter with this exchange and routing key reaches a queue.
         expiring: The number of its messages that have a TTL.
     """
-    options = options.with_builtin_defaults()
+    options = options.completed()
     for name in _BACKOFF:
         if not options.retry_delay_ms and getattr(options, name) != getattr(DEFAULTS, name):
             yield f"{name} has no effect without a retry delay"

@@ -21,7 +21,7 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
     Raises:
         InvalidOption: two options conflict.
     """
-    options = options.with_builtin_defaults()
+    options = options.completed()
     for name in ("dead_letter_exchange", "dead_letter_routing_key"):
         if dead_letters and getattr(options, name):
             raise InvalidOption(name, f"{name} cannot be set on a queue that has its own dead-letter queue")

@@ -304,7 +304,7 @@ class QueueOptions:
         """Return these options, with the unspecified ones taken from `defaults`."""
         return replace(defaults, **self.specified())
 
-    def with_builtin_defaults(self) -> "QueueOptions":
+    def completed(self) -> "QueueOptions":
         """Return a copy with built-in defaults filled in, except for max_messages, max_bytes and max_attempts."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
@@ -350,12 +350,12 @@ class QueueOptions:
         return cls(**values)
 
     @classmethod
-    def from_definitions_entry(cls, values: Mapping[str, Any]) -> "QueueOptions":
+    def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
         """Parse a queue's options from a definitions file, where limits have other names, such as `deliveries`."""
         named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
-    def to_definitions_entry(self) -> dict[str, Any]:
+    def to_keys(self) -> dict[str, Any]:
         """Return the options as an entry of a definitions file.
 
         Non-limit options at their default are omitted, so that release 0.2.0 can read the entry.
@@ -380,14 +380,14 @@ class QueueOptions:
     @classmethod
     def from_queue(cls, queue: Any) -> "QueueOptions":
         """Return all options of the proto message Queue. Members of release 0.2.0 send only its limits."""
-        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).with_builtin_defaults()
+        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).completed()
 
     @classmethod
     def effective_of(cls, queue: Any) -> "QueueOptions":
         """Return the effective options of a Queue proto, after the matching policies are applied."""
         if not queue.HasField("effective_options"):
             return cls.from_queue(queue)
-        return cls.from_proto(queue.effective_options).with_builtin_defaults()
+        return cls.from_proto(queue.effective_options).completed()
 
     def to_limits(self) -> dict[str, Any]:
         """Return the fields of the proto message QueueLimits."""
@@ -420,6 +420,14 @@ class QueueOptions:
     def to_stored(self) -> dict[str, Any]:
         """Return the limits as fields of a state machine command. All limits must be specified."""
         return {each.stored: getattr(self, each.name) or each.stored_no_limit for each in LIMITS}
+
+    # The names in release 0.5.0. They stay, because the Python client returns this class.
+    policy = non_limit_options
+    custom_policy = non_default_non_limit_options
+    from_policy = from_stored_non_limit_options
+    keeps_nothing = has_zero_length_limit
+    ends_with_consumers = is_exclusive_or_auto_delete
+    fit_backoff = with_max_retry_delay_raised
 
 
 class QueueKeywords(TypedDict, total=False):
@@ -461,4 +469,4 @@ FLOW_OPTIONS: Final = ("paused", *RATE_OPTIONS, "max_unacked", "group_max_unacke
 LIMITS: Final = tuple(each for each in FIELDS if isinstance(each, Limit))
 FEATURE_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
 _FEATURE_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in FEATURE_FIELDS}
-DEFAULTS: Final = QueueOptions.from_settings({}).with_builtin_defaults()
+DEFAULTS: Final = QueueOptions.from_settings({}).completed()

@@ -169,7 +169,7 @@ def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) 
     found = (
         *misread,
         *find_warnings(options, has_exchange=has_exchange, has_route=has_route),
-        *argument_warnings(typed | fields.to_definitions_entry()),
+        *argument_warnings(typed | fields.to_keys()),
     )
     warnings, known = [*map(with_spec_field_names, found)], resource.status.get("warnings", ())
     outcome.status["warnings"] = warnings or None
@@ -205,7 +205,7 @@ def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change
         text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()} to match the existing queue {name}"
         raise NotReady(Reason.INVALID_SPEC, text)
     lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
-    queue = {**_pick_keys(has, *SIDES), **lists, **options.to_definitions_entry(), **options.non_limit_options()}
+    queue = {**_pick_keys(has, *SIDES), **lists, **options.to_keys(), **options.non_limit_options()}
     queue |= _pick_keys(resource.spec, "type", "arguments", "durable")
     wanted = {name: {**queue, "routing_keys": spec.routing_keys, "dead_letters": spec.dead_letters}}
     if spec.dead_letters:
@@ -214,7 +214,7 @@ def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change
         wanted[letters] = {
             **kept,
             **_pick_keys(lists, "consumers"),
-            **letters_options.to_definitions_entry(),
+            **letters_options.to_keys(),
             **letters_options.non_limit_options(),
         }
     try:

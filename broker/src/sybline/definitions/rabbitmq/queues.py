@@ -98,7 +98,7 @@ class ConvertedQueue:
             _to_entry(own), self._policies.effective_keys_after_import(self._queue.name, TYPES[""].kind)
         )
         own |= {name: value for name, value in expected.items() if value != applied[name] and name not in declared}
-        return QueueOptions(**own).to_definitions_entry()
+        return QueueOptions(**own).to_keys()
 
     def repair(self, has: Definition) -> Definition | None:
         """Restore the type or arguments that an earlier release dropped when it imported this queue.

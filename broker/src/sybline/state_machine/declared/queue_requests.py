@@ -79,7 +79,7 @@ class QueueRequest:
         self.read_arguments()
         check_stream(self.options.with_defaults(self.defaults), is_stream=self.queue_type == STREAM)
         defaults = self.defaults.limits()
-        fitted = replace(self.options, retry_delay_max_ms=self.options.with_builtin_defaults().retry_delay_max_ms)
+        fitted = replace(self.options, retry_delay_max_ms=self.options.completed().retry_delay_max_ms)
         explicit = {name: value for name, value in fitted.specified().items() if value != defaults.get(name)}
         if TYPES[self.queue_type].has_cluster_limits:
             defaults = cluster_defaults.limits() | defaults
