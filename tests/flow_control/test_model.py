@@ -193,7 +193,7 @@ def test_state_machine_deliveries_match_the_documented_model(monkeypatch: pytest
     for seed in range(FIRST_SEED, FIRST_SEED + SEQUENCES):
         try:
             deliveries += Sequence(seed).run()
-        except Exception as error:
+        except Exception as error:  # It is raised again, with the context to reproduce it.
             error.add_note(f"repeat it with: make test-flow K=documented_model SEED={seed} N=1")
             raise
     print(f"{SEQUENCES:,} sequences from seed {FIRST_SEED} agree on {deliveries:,} deliveries")
