@@ -35,7 +35,7 @@ async def test_sessions_survive_a_redis_outage_and_logins_resume_afterwards(tmp_
             await cluster.start_and_wait()
             first = await logged_in(cluster.addresses[0])
             await first.create_queue("q")
-            async with Client(cluster.addresses[1]) as second, Client(cluster.addresses[2]) as stranger:
+            async with Client(cluster.addresses[1]) as second, Client(cluster.addresses[2]) as new_client:
                 second.metadata = first.metadata
                 await second.publish("q", b"before")
                 assert (await cluster.metrics(1))["sybline_session_store_up"] == 1
@@ -47,7 +47,7 @@ async def test_sessions_survive_a_redis_outage_and_logins_resume_afterwards(tmp_
                         published += 1
                     await asyncio.sleep(0.05)
                 with refused("UNAVAILABLE", "session store is unreachable"):
-                    await stranger.login()
+                    await new_client.login()
                 status = await ask(cluster.addresses[2], "MemberStatus", admin.MemberStatusRequest())
                 assert status.session_store_unreachable_because
                 assert (await cluster.metrics(1))["sybline_session_store_up"] == 0
@@ -57,11 +57,11 @@ async def test_sessions_survive_a_redis_outage_and_logins_resume_afterwards(tmp_
                 redis.start()
                 # A member that has just failed to reach Redis does not try again at once.
                 async with Client(cluster.addresses[1]) as another:
-                    for client in (stranger, another):
+                    for client in (new_client, another):
                         await _until_logged_in(client)
-                assert len(await stranger.drain("q")) == published
-                await stranger.logout()
-                second.metadata = stranger.metadata
+                assert len(await new_client.drain("q")) == published
+                await new_client.logout()
+                second.metadata = new_client.metadata
                 with refused("UNAUTHENTICATED", "no valid auth token provided"):
                     await second.publish("q", b"after")
             await first.close()

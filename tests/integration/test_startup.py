@@ -134,7 +134,7 @@ async def test_unauthenticated_traffic_on_the_peer_port_has_no_effect(
     refused = await _handshakes_refused(cluster)
     foreign[3].start()
     try:
-        await wait_until(lambda: _more_are_refused(cluster, refused), what="a refused stranger")
+        await wait_until(lambda: _more_are_refused(cluster, refused), what="a rejected handshake")
         assert await foreign.says_leader(3, timeout_s=5.0) in (False, None)
         status, _ = await foreign.http_get(3, "/readyz")
         assert status != 200

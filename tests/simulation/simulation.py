@@ -301,8 +301,8 @@ class Simulation:
 
     def _leave_alone(self) -> None:
         """Machines that are no members, or no longer, do not disturb those that are (pre-vote, thesis 4.2.3)."""
-        strangers = self.hosts.keys() - set(self.checker.memberships.latest.configuration.ids)
-        if self._manner.hasty or not strangers:
+        non_members = self.hosts.keys() - set(self.checker.memberships.latest.configuration.ids)
+        if self._manner.hasty or not non_members:
             return
         before = self._describe()
         terms = [host.running()[0].term for host in self._counted()]

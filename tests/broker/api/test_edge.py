@@ -313,9 +313,9 @@ async def test_cancelled_call_is_counted_and_its_command_is_still_applied(api: A
 
 # --- counts ---
 async def test_rejected_calls_are_counted_with_their_code(api: Api, client: Client) -> None:
-    async with Client(api.address) as stranger:
+    async with Client(api.address) as unauthenticated:
         with refused("UNAUTHENTICATED"):
-            await stranger.publish("q", b"a")
+            await unauthenticated.publish("q", b"a")
     with refused("NOT_FOUND"):
         await client.publish("q", b"a")
     with refused("INVALID_ARGUMENT"):

@@ -83,9 +83,9 @@ def test_request_fixtures_cover_every_cluster_management_rpc() -> None:
 
 @pytest.mark.parametrize("method", REQUESTS)
 async def test_a_call_without_a_session_is_rejected(api: Api, method: str) -> None:
-    async with Client(api.address) as stranger:
+    async with Client(api.address) as unauthenticated:
         with refused("UNAUTHENTICATED", NO_AUTH):
-            await call_as(stranger, method, REQUESTS[method])
+            await call_as(unauthenticated, method, REQUESTS[method])
     assert api.log.changes == api.log.transfers == []
 
 

@@ -68,12 +68,12 @@ async def test_evicting_an_unauthenticated_call_that_just_timed_out_still_raises
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
-    strangers = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
-    late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
+    calls = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
+    late = asyncio.create_task(calls.read_request(_Context(), deadline_s=0.0))
     for _ in range(2):  # turns of the loop: its time is up, and it has not noticed
         await asyncio.sleep(0)
     with pytest.raises(CallError, match="timed out waiting for the request body"):
-        await strangers.read_request(_Context(), deadline_s=0.01)
+        await calls.read_request(_Context(), deadline_s=0.01)
     with pytest.raises(CallError, match="timed out waiting for the request body"):
         await late
 
@@ -167,8 +167,8 @@ async def test_health_watchers_at_the_unauthenticated_call_limit_do_not_block_au
     api: Api, client: Client
 ) -> None:
     request = health_pb2.HealthCheckRequest()
-    async with Client(api.address) as stranger:
-        stub = health_pb2_grpc.HealthStub(stranger.channel)
+    async with Client(api.address) as unauthenticated:
+        stub = health_pb2_grpc.HealthStub(unauthenticated.channel)
         watches = []
         for _ in range(
             UNAUTHENTICATED_MAX
@@ -197,9 +197,9 @@ async def test_an_unauthenticated_client_is_rejected_before_its_request_arrives(
         await never_ending.wait()
         yield b""
 
-    async with Client(api.address) as stranger:
+    async with Client(api.address) as unauthenticated:
         with refused("UNAUTHENTICATED", "no valid auth token provided"):
-            await stranger.channel.stream_unary("/MQ.MQEndpoints/SubmitMessage")(requests(), timeout=60)
+            await unauthenticated.channel.stream_unary("/MQ.MQEndpoints/SubmitMessage")(requests(), timeout=60)
 
 
 @pytest.mark.parametrize("method", ["DeleteQueue", "Login"])

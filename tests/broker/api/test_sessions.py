@@ -46,38 +46,38 @@ WRONG = "invalid login details"
 
 
 @pytest.fixture
-async def stranger(api: Api) -> AsyncIterator[Client]:
+async def unauthenticated_client(api: Api) -> AsyncIterator[Client]:
     """An unauthenticated client."""
     async with Client(api.address) as client:
         yield client
 
 
-async def test_login_response_metadata_is_only_username_and_token(stranger: Client) -> None:
-    call = stranger.stub.Login(mq_pb2.Credentials(username=ADMIN, password=ADMIN_PASSWORD))
+async def test_login_response_metadata_is_only_username_and_token(unauthenticated_client: Client) -> None:
+    call = unauthenticated_client.stub.Login(mq_pb2.Credentials(username=ADMIN, password=ADMIN_PASSWORD))
     assert (await call).status
     assert [key for key, _ in await call.initial_metadata()] == ["username", "syb-token"]
     assert not await call.trailing_metadata()
 
 
-async def test_user_just_created_at_another_member_can_log_in(api: Api, stranger: Client) -> None:
+async def test_user_just_created_at_another_member_can_log_in(api: Api, unauthenticated_client: Client) -> None:
     """Another member created the user, and this member has not applied that entry yet."""
     password = await api.hasher.hash("secret", deadline_s=HANG_S)
     api.log.commit_elsewhere(CreateUser(api.admin, "new", password))
-    await stranger.login("new", "secret")
+    await unauthenticated_client.login("new", "secret")
 
 
 async def test_login_before_bootstrap_is_not_reported_as_a_wrong_password(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Clients may connect before a new cluster has created its administrator."""
     monkeypatch.setattr(StateMachine, "is_bootstrapped", False)
     with refused("UNAVAILABLE", "the first administrator is not created yet, nothing was done"):
-        await stranger.login(ADMIN, ADMIN_PASSWORD)
+        await unauthenticated_client.login(ADMIN, ADMIN_PASSWORD)
     assert api.metrics.failed_logins == 0
 
 
 async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Text, status code and timing are equal, because each case costs one hash (U-5)."""
     texts, hashed, scrypt = [], [], passwords._scrypt
@@ -89,7 +89,7 @@ async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     monkeypatch.setattr(passwords, "_scrypt", hash_noted)
     for name, password in ((ADMIN, "wrong"), ("nobody", ADMIN_PASSWORD), ("no/body", "x")):
         with refused("UNAUTHENTICATED", WRONG) as info:
-            await stranger.login(name, password)
+            await unauthenticated_client.login(name, password)
         texts.append(info.value.details())
     assert set(texts) == {WRONG}
     assert hashed == [b"wrong", ADMIN_PASSWORD.encode(), b"x"]
@@ -97,37 +97,41 @@ async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     assert not any(isinstance(command, OpenSession) for command in api.log.proposed)
 
 
-async def test_failed_logins_are_throttled_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
+async def test_failed_logins_are_throttled_for_known_and_unknown_users_alike(
+    api: Api, unauthenticated_client: Client
+) -> None:
     for name in (ADMIN, "nobody"):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
-                await stranger.login(name, f"wrong {number}")
+                await unauthenticated_client.login(name, f"wrong {number}")
         with refused("RESOURCE_EXHAUSTED", "too many failed logins, retry in "):
-            await stranger.login(name, ADMIN_PASSWORD)
+            await unauthenticated_client.login(name, ADMIN_PASSWORD)
     api.clock.now_s += limits.FAILED_LOGIN_BACKOFF_S_MAX
-    await stranger.login(ADMIN, ADMIN_PASSWORD)
+    await unauthenticated_client.login(ADMIN, ADMIN_PASSWORD)
 
 
 async def test_retries_with_a_stale_password_do_not_lock_out_the_correct_one(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The retries also cost no CPU time, because a recently rejected password is not hashed again."""
     verify, tries = mock.AsyncMock(wraps=api.hasher.verify), limits.FAILED_LOGINS_PER_MINUTE * 2
     monkeypatch.setattr(api.hasher, "verify", verify)
     for _ in range(tries):
         with refused("UNAUTHENTICATED", WRONG):
-            await stranger.login(ADMIN, "old")
+            await unauthenticated_client.login(ADMIN, "old")
     assert verify.call_count == 1
-    await stranger.login()
+    await unauthenticated_client.login()
     assert api.metrics.failed_logins == tries
     change = mq_pb2.ChangeCredentials(username=ADMIN, oldPassword=ADMIN_PASSWORD, newPassword="old")
-    await stranger.call("ChangePassword", change)
-    await stranger.login(ADMIN, "old")
+    await unauthenticated_client.call("ChangePassword", change)
+    await unauthenticated_client.login(ADMIN, "old")
 
 
-async def test_concurrent_wrong_passwords_cannot_exceed_the_failed_login_rate_limit(stranger: Client) -> None:
+async def test_concurrent_wrong_passwords_cannot_exceed_the_failed_login_rate_limit(
+    unauthenticated_client: Client,
+) -> None:
     guesses = (f"wrong {number}" for number in range(limits.FAILED_LOGINS_PER_MINUTE * 3))
-    logins = (stranger.login(ADMIN, guess) for guess in guesses)
+    logins = (unauthenticated_client.login(ADMIN, guess) for guess in guesses)
     errors = await asyncio.gather(*logins, return_exceptions=True)
     assert Counter(e.code().name for e in errors if isinstance(e, grpc.aio.AioRpcError)) == {
         "UNAUTHENTICATED": limits.FAILED_LOGINS_PER_MINUTE,
@@ -136,7 +140,7 @@ async def test_concurrent_wrong_passwords_cannot_exceed_the_failed_login_rate_li
 
 
 async def test_throttled_login_does_not_reveal_a_correct_password(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = api.hasher.verify
 
@@ -145,25 +149,25 @@ async def test_throttled_login_does_not_reveal_a_correct_password(
         monkeypatch.setattr(api.hasher, "verify", verify)
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
-                await stranger.login(ADMIN, f"wrong {number}")
+                await unauthenticated_client.login(ADMIN, f"wrong {number}")
         return await verify(*arguments, **named)
 
     monkeypatch.setattr(api.hasher, "verify", verify_slowly)
     with refused("RESOURCE_EXHAUSTED", "too many failed logins, retry in "):
-        await stranger.login()
+        await unauthenticated_client.login()
 
 
-async def test_successful_login_resets_the_failure_count(stranger: Client) -> None:
+async def test_successful_login_resets_the_failure_count(unauthenticated_client: Client) -> None:
     for _ in range(2):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE - 1):
             with refused("UNAUTHENTICATED", WRONG):
-                await stranger.login(ADMIN, f"wrong {number}")
-        await stranger.login()
+                await unauthenticated_client.login(ADMIN, f"wrong {number}")
+        await unauthenticated_client.login()
 
 
 @pytest.mark.parametrize("changed_to", ["another", ADMIN_PASSWORD])
 async def test_password_changed_during_login_is_rechecked(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch, changed_to: str
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch, changed_to: str
 ) -> None:
     old = api.log.machine.credential(ADMIN)
     assert old is not None
@@ -178,11 +182,11 @@ async def test_password_changed_during_login_is_rechecked(
 
     monkeypatch.setattr(api.hasher, "verify", change_after)
     if changed_to == ADMIN_PASSWORD:
-        await stranger.login()
+        await unauthenticated_client.login()
     else:
         with refused("UNAUTHENTICATED", WRONG):
-            await stranger.login()
-        await stranger.login(ADMIN, changed_to)
+            await unauthenticated_client.login()
+        await unauthenticated_client.login(ADMIN, changed_to)
 
 
 # --- hashes of the first release ---
@@ -351,16 +355,18 @@ async def test_logout_at_another_member_applies_immediately(api: Api, client: Cl
 
 
 # --- who leads ---
-async def test_is_leader_rpc_returns_true_only_if_a_quorum_confirms_the_leadership(api: Api, stranger: Client) -> None:
-    assert await stranger.is_leader()
+async def test_is_leader_rpc_returns_true_only_if_a_quorum_confirms_the_leadership(
+    api: Api, unauthenticated_client: Client
+) -> None:
+    assert await unauthenticated_client.is_leader()
     api.log.quorum_confirmed = False
-    assert not await stranger.is_leader()
+    assert not await unauthenticated_client.is_leader()
     api.log.is_leader = False
-    assert not await stranger.is_leader()
+    assert not await unauthenticated_client.is_leader()
 
 
 async def test_is_leader_rpc_returns_false_instead_of_an_error_when_there_is_no_leader(
-    api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
+    api: Api, unauthenticated_client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked_s: list[float] = []
 
@@ -370,15 +376,17 @@ async def test_is_leader_rpc_returns_false_instead_of_an_error_when_there_is_no_
 
     api.log.barrier = wait
     api.log.is_leader = api.log.has_leader = False
-    assert not await stranger.is_leader()
+    assert not await unauthenticated_client.is_leader()
     assert asked_s == [limits.IS_LEADER_WAIT_S]
     monkeypatch.setattr(limits, "IS_LEADER_WAIT_S", 60.0)
-    answer = await stranger.stub.IsLeaderNode(mq_pb2.LeaderNodeRequest(), timeout=30.0)
+    answer = await unauthenticated_client.stub.IsLeaderNode(mq_pb2.LeaderNodeRequest(), timeout=30.0)
     assert not answer.status
     assert asked_s[1] < 29.0, "answers before its caller gives up"
 
 
-async def test_is_leader_rpc_returns_true_on_a_member_elected_during_the_call(api: Api, stranger: Client) -> None:
+async def test_is_leader_rpc_returns_true_on_a_member_elected_during_the_call(
+    api: Api, unauthenticated_client: Client
+) -> None:
     """The previous leader has died, so returning false would leave the client without a member."""
 
     async def elected(*, deadline_s: float, note: bytes = b"") -> bytes:
@@ -387,17 +395,19 @@ async def test_is_leader_rpc_returns_true_on_a_member_elected_during_the_call(ap
 
     api.log.barrier = elected
     api.log.is_leader = False
-    assert await stranger.is_leader()
+    assert await unauthenticated_client.is_leader()
 
 
-async def test_is_leader_rpc_returns_true_on_followers_behind_a_load_balancer(api: Api, stranger: Client) -> None:
+async def test_is_leader_rpc_returns_true_on_followers_behind_a_load_balancer(
+    api: Api, unauthenticated_client: Client
+) -> None:
     api.has_shared_address = True
     api.log.is_leader = False
-    assert await stranger.is_leader()
+    assert await unauthenticated_client.is_leader()
     api.log.has_leader = False
-    assert await stranger.is_leader(), "the login that comes next waits for a leader"
+    assert await unauthenticated_client.is_leader(), "the login that comes next waits for a leader"
     api.log.is_removed = True
-    assert not await stranger.is_leader()
+    assert not await unauthenticated_client.is_leader()
 
 
 @pytest.mark.parametrize(("is_shared", "connected"), [(True, 9), (False, 3)])
@@ -426,25 +436,25 @@ async def test_logins_above_the_hashing_capacity_are_rejected_immediately(
 ) -> None:
     monkeypatch.setattr(limits, "PASSWORD_HASH_QUEUE_MAX", 0)
     monkeypatch.setattr(limits, "PASSWORD_HASHES_AT_ONCE", 0)
-    async with Client(api.address) as stranger:
+    async with Client(api.address) as unauthenticated_client:
         with refused("RESOURCE_EXHAUSTED", "pending password hashes"):
-            await stranger.login(password="not hashed yet")
+            await unauthenticated_client.login(password="not hashed yet")
     await client.create_queue("q")
 
 
-async def test_a_login_that_is_not_replicated_in_time_gives_no_token(api: Api, stranger: Client) -> None:
+async def test_a_login_that_is_not_replicated_in_time_gives_no_token(api: Api, unauthenticated_client: Client) -> None:
     api.log.lost_reply = DeadlinePassed("no majority")
     with refused("DEADLINE_EXCEEDED"):
-        await stranger.login()
-    assert stranger.metadata == ()
+        await unauthenticated_client.login()
+    assert unauthenticated_client.metadata == ()
 
 
 async def test_concurrent_invalid_tokens_do_not_block_authenticated_calls(api: Api, client: Client) -> None:
     async def bad(number: int) -> None:
-        async with Client(api.address) as stranger:
-            stranger.metadata = (("username", ADMIN), ("syb-token", f"{number}"))
+        async with Client(api.address) as unauthenticated_client:
+            unauthenticated_client.metadata = (("username", ADMIN), ("syb-token", f"{number}"))
             with refused("UNAUTHENTICATED", NO_AUTH):
-                await stranger.publish("q", b"a")
+                await unauthenticated_client.publish("q", b"a")
 
     await asyncio.gather(client.create_queue("q"), *(bad(number) for number in range(20)))
     await wait_for(lambda: api.log.barriers >= 20, what="the look-ups")

@@ -201,14 +201,14 @@ async def test_cached_sessions_survive_a_short_redis_outage_but_logins_are_unava
             redis.stop()
             api.clock.now_s += OUTAGE_S - 1
             await client.publish("q", b"a")
-            async with Client(api.address) as stranger:
+            async with Client(api.address) as new_client:
                 with refused("UNAVAILABLE", AWAY):
-                    await stranger.login()
+                    await new_client.login()
                 api.clock.now_s += 2
                 with refused("UNAVAILABLE", AWAY):
                     await client.publish("q", b"a")
                 redis.start()
-                await _until_logged_in(stranger)
+                await _until_logged_in(new_client)
             with refused("UNAUTHENTICATED", NO_AUTH):  # it came back without its data
                 await client.publish("q", b"a")
     finally:

@@ -27,10 +27,10 @@ async def test_tokens_of_one_subject_keep_separate_scopes(site: Site) -> None:
 @pytest.mark.slow
 async def test_invalid_tokens_get_a_generic_error_and_the_cause_is_logged(site: Site) -> None:
     provider, other = site.provider, site.kubernetes
-    kid, stranger = {"kid": provider.kid}, ec.generate_private_key(ec.SECP256R1())
+    kid, unknown_key = {"kid": provider.kid}, ec.generate_private_key(ec.SECP256R1())
     own_key = {"jku": f"{other.url}/keys", "x5u": other.url, "jwk": other.jwks["keys"][0]}
     cases = {
-        "signature does not match": jwt.encode(provider.claims(), stranger, "ES256", kid),
+        "signature does not match": jwt.encode(provider.claims(), unknown_key, "ES256", kid),
         "algorithm 'none'": jwt.encode(provider.claims(), None, "none", kid),
         "algorithm 'HS256'": jwt.encode(provider.claims(), "k" * 32, "HS256", kid),
         f"no signing key '{other.kid}'": other.token(iss=provider.url, headers=own_key),

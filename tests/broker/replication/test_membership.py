@@ -175,7 +175,7 @@ async def test_joining_member_does_not_campaign_and_keeps_its_id_until_added(tmp
         assert leader.membership().configuration.learners == {number}
 
 
-# --- lost disks and strangers ---
+# --- lost disks and members of other clusters ---
 async def test_initial_member_that_lost_its_disk_never_votes_under_its_old_id(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
@@ -216,14 +216,14 @@ async def test_member_of_another_cluster_with_the_same_cluster_id_is_rejected_an
         shutil.move(theirs.data_dir(3), ours.data_dir(3))
         await ours.leader()  # the third may have led
         terms = {m.status().term for m in ours.running.values()}
-        stranger = ours.build(3)  # a member of the other cluster, at the address of our third member
-        await stranger.start()
+        foreign = ours.build(3)  # a member of the other cluster, at the address of our third member
+        await foreign.start()
         try:
-            await wait_for(lambda: stranger.counters.handshakes_rejected > 2, what="refused", deadline_s=DEADLINE_S)
-            assert not await stranger.wait_for_leader(deadline_s=0.5)
+            await wait_for(lambda: foreign.counters.handshakes_rejected > 2, what="refused", deadline_s=DEADLINE_S)
+            assert not await foreign.wait_for_leader(deadline_s=0.5)
             assert {m.status().term for m in ours.running.values()} == terms
         finally:
-            await stranger.stop()
+            await foreign.stop()
 
 
 async def test_identify_returns_the_member_at_an_address_or_raises_unreachable(tmp_path: Path) -> None:
@@ -237,13 +237,13 @@ async def test_identify_returns_the_member_at_an_address_or_raises_unreachable(t
         with pytest.raises(Unreachable):
             await one.identify("nonsense", deadline_s=DEADLINE_S)
         other = Group(tmp_path / "other", size=1)
-        stranger = other.build(1, cluster="another")
-        await stranger.start()
+        foreign = other.build(1, cluster="another")
+        await foreign.start()
         try:
             with pytest.raises(Unreachable, match="another cluster id"):
                 await one.identify(other.address(1), deadline_s=DEADLINE_S)
         finally:
-            await stranger.stop()
+            await foreign.stop()
 
 
 # --- addresses ---

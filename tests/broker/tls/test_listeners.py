@@ -171,10 +171,10 @@ async def test_clients_are_served_over_tls_on_both_ports(tmp_path: Path) -> None
 
 async def test_client_rejects_a_member_with_an_untrusted_ca_or_a_host_name_mismatch(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
-        stranger = Authority()
-        assert await site.call(stranger) == "UNAVAILABLE"
+        untrusted_ca = Authority()
+        assert await site.call(untrusted_ca) == "UNAVAILABLE"
         with pytest.raises(ssl.SSLCertVerificationError, match="self-signed"):
-            await site.get("/livez", stranger)
+            await site.get("/livez", untrusted_ca)
         with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
             await site.get("/livez", name="broker-9.example")
 

@@ -159,9 +159,9 @@ async def test_id_and_name_of_the_member_at_an_address_can_be_queried_over_tls(p
         ("of another cluster", f"the certificate of the other side lacks the name URI:{IDENTITY}"),
     ],
 )
-@pytest.mark.parametrize("stranger", [1, 2], ids=["is dialled", "dials"])
+@pytest.mark.parametrize("untrusted", [1, 2], ids=["is dialled", "dials"])
 async def test_peer_without_a_member_certificate_is_rejected(
-    pairing: Pairing, ca: Authority, kind: str, told: str, stranger: int
+    pairing: Pairing, ca: Authority, kind: str, told: str, untrusted: int
 ) -> None:
     other = Authority()
     strange = {
@@ -170,10 +170,10 @@ async def test_peer_without_a_member_certificate_is_rejected(
         "of another cluster": (ca.issue(identity="sybline://other/peer"), ca),
     }[kind]
     good = (ca.issue(), ca)
-    materials = {stranger: strange, 3 - stranger: good}
+    materials = {untrusted: strange, 3 - untrusted: good}
     with capture_logs() as lines:
         async with pairing.member(1, *materials[1]) as one, pairing.member(2, *materials[2]) as two:
-            member = {1: two, 2: one}[stranger]
+            member = {1: two, 2: one}[untrusted]
             await until(lambda: member.counters.handshakes_rejected >= 2, "refused more than once")
     assert one.inbox.connections == two.inbox.connections == 0
     reasons = [line["reason"] for line in lines if line["event"] == "peer_refused"]
@@ -257,11 +257,11 @@ async def test_idle_unauthenticated_peer_times_out(
 
 async def test_connections_that_never_start_tls_do_not_block_a_member(pairing: Pairing, ca: Authority) -> None:
     most = transport_module.OPENINGS_MAX
-    async with pairing.member(1, ca.issue(), ca) as one, dialled_often(pairing.ports[1], most) as strangers:
+    async with pairing.member(1, ca.issue(), ca) as one, dialled_often(pairing.ports[1], most) as unauthenticated:
         await until(lambda: len(one.transport._openings) == most, "no room")
         async with pairing.member(2, ca.issue(), ca) as two:
             await talk(one, two)
-            await until(lambda: strangers[0][0].at_eof(), "the oldest is cut off")
+            await until(lambda: unauthenticated[0][0].at_eof(), "the oldest is cut off")
 
 
 @pytest.mark.slow

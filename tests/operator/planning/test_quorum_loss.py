@@ -199,8 +199,8 @@ def test_ready_but_unreachable_members_are_reported() -> None:
 def test_recovery_is_not_suggested_if_members_belong_to_different_clusters() -> None:
     world = lost(1, 2)
     seen = world.observe()
-    stranger = replace(seen.statuses["orders-0"], cluster_uid=9)
-    seen = replace(seen, statuses={**seen.statuses, "orders-1": stranger}, bootstrapped_uid=0)
+    foreign = replace(seen.statuses["orders-0"], cluster_uid=9)
+    seen = replace(seen, statuses={**seen.statuses, "orders-1": foreign}, bootstrapped_uid=0)
     loss = recovery.assess_quorum_loss(seen)
     assert loss is not None
     assert not loss.is_offered

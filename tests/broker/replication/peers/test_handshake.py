@@ -189,11 +189,11 @@ def test_member_with_a_wrong_cluster_group_id_or_secret_is_rejected_with_a_reaso
 
 def test_listener_sends_no_proof_of_the_shared_secret_to_an_unauthenticated_peer() -> None:
     acceptor = side(1)
-    stranger = side(3, dials=1, secret=b"guess")
-    (hello,) = stranger.first_frames()
+    impostor = side(3, dials=1, secret=b"guess")
+    (hello,) = impostor.first_frames()
     (answer,) = acceptor.on_frame(*hello)
     assert answer[0] is HandshakeKind.HELLO
-    (guess,) = stranger.on_frame(*answer)
+    (guess,) = impostor.on_frame(*answer)
     with pytest.raises(HandshakeRejected):
         acceptor.on_frame(*guess)
 

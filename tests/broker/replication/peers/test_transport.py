@@ -222,8 +222,8 @@ async def test_idle_unauthenticated_peer_times_out(ports: dict[int, int], monkey
 
 async def test_unauthenticated_connections_are_bounded(ports: dict[int, int]) -> None:
     many = transport_module.OPENINGS_MAX + 20
-    async with listening(1, ports) as one, dialled_often(ports[1], many) as strangers:
-        closed = [reader for reader, _ in strangers]
+    async with listening(1, ports) as one, dialled_often(ports[1], many) as unauthenticated:
+        closed = [reader for reader, _ in unauthenticated]
         await until(lambda: sum(r.at_eof() for r in closed) >= 20, "the surplus is closed")
         assert len(one.transport._openings) <= transport_module.OPENINGS_MAX
 
@@ -245,8 +245,8 @@ async def test_oldest_unauthenticated_inbound_connection_is_evicted_first(
             openings = three.transport._openings
             await until(lambda: bool(openings), "dialled")
             (dial,) = openings
-            async with dialled_often(ports[3], 5) as strangers:
-                readers = [reader for reader, _ in strangers]
+            async with dialled_often(ports[3], 5) as unauthenticated:
+                readers = [reader for reader, _ in unauthenticated]
                 await until(lambda: sum(r.at_eof() for r in readers) == 3, "three are cut off")
                 assert [reader.at_eof() for reader in readers] == [True] * 3 + [False] * 2
                 assert dial in openings
