@@ -200,7 +200,7 @@ def _read_consumer(step: Step, command: object, reply: Any) -> None:
             step.acked |= _answered(command, reply)
         case commands.Nack(undelivered=False):
             step.nacked |= _answered(command, reply)
-        case commands.Discard():
+        case commands.Reject():
             step.rejected |= _answered(command, reply)
         case commands.CloseSession(is_broken=False):
             step.closed.add(command.caller.consumer)

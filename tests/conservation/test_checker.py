@@ -57,7 +57,7 @@ class Script:
 
     def reject_all(self, queue: str) -> None:
         leased = self.do(commands.LeaseMessages(CALLER, queue, 100, 10**6, LEASE_MS))
-        self.do(commands.Discard(CALLER, queue, ranges_of(positions_of(leased))))
+        self.do(commands.Reject(CALLER, queue, ranges_of(positions_of(leased))))
 
     def tick(self, after_ms: int) -> None:
         self.now_ms += after_ms

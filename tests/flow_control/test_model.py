@@ -148,7 +148,7 @@ class Sequence:
                 self.members.apply(c.Nack(*named, True, delays_ms=(delay_ms,)))
                 self.model.nack(message, delay_ms)
             else:
-                self.members.apply(c.Discard(*named))
+                self.members.apply(c.Reject(*named))
                 self.model.dead_letter(message)
 
     def pass_time(self) -> None:

@@ -21,12 +21,12 @@ from sybline.state_machine.commands import (
     DeclareExchange,
     DeclareQueue,
     DeliveryOptions,
-    Discard,
     EnqueueFrame,
     EnqueueRun,
     LeaseMessages,
     Nack,
     PositionRange,
+    Reject,
     RenewSubscriptions,
     SetClock,
     Subscribe,
@@ -173,7 +173,7 @@ class Subscriber(Program):
             answered = {self._held.pop() for _ in range(rng.randint(1, len(self._held)))}
             ranges = tuple(PositionRange(position, 1) for position in sorted(answered))
             ack, delayed = partial(Ack, is_final=True), partial(Nack, delays_ms=(150,) * len(ranges))
-            kinds: tuple[Callable[..., AnyCommand], ...] = (ack, ack, ack, Nack, Nack, delayed, Discard)
+            kinds: tuple[Callable[..., AnyCommand], ...] = (ack, ack, ack, Nack, Nack, delayed, Reject)
             self._propose(rng.choice(kinds)(self._caller, self.queue, ranges), rng, _ignore)
         if rng.random() < 0.6:
             amount, lease_ms = rng.choice((1, 3, 10)), rng.choice((100, 1_000))

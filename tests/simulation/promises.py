@@ -13,11 +13,11 @@ from sybline.state_machine.commands import (
     CloseSession,
     DeclareQueue,
     DeliveryOptions,
-    Discard,
     EnqueueFrame,
     LeaseMessages,
     Nack,
     OpenSession,
+    Reject,
     SetClock,
     Tick,
 )
@@ -89,7 +89,7 @@ class Promises:
             case LeaseMessages(), Leased() if command.queue in self._queues:
                 for position in positions_of(reply.deliveries):
                     self._lease(self._queues[command.queue], position, command)
-            case Ack() | Nack() | Discard(), AckResult() if command.queue in self._queues:
+            case Ack() | Nack() | Reject(), AckResult() if command.queue in self._queues:
                 self._settle(self._queues[command.queue], command, reply)
             case CloseSession(), Done():
                 for message in self._messages():
@@ -182,7 +182,7 @@ class Promises:
         message.leases += 1
         self._totals["of them delivered"] += message.leases == 1
 
-    def _settle(self, queue: _Queue, command: Ack | Nack | Discard, reply: AckResult) -> None:
+    def _settle(self, queue: _Queue, command: Ack | Nack | Reject, reply: AckResult) -> None:
         failed = set(positions_of(reply.failed))
         for position in positions_of(command.ranges):
             message = queue.unacked.get(position)
@@ -196,7 +196,7 @@ class Promises:
             message.lease_ends_ms = 0
             if isinstance(command, Ack):
                 del queue.unacked[position]
-            elif isinstance(command, Discard):
+            elif isinstance(command, Reject):
                 message.is_discarded = True
             elif is_held:  # Otherwise this may be a duplicate, which has no effect (G-4).
                 self._delay(queue.options, message, command.delays_ms[0] if command.delays_ms else 0)

@@ -19,13 +19,13 @@ from sybline.state_machine.commands import (
     AnyCommand,
     Caller,
     CloseSession,
-    Discard,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
     LeaseMessages,
     Nack,
     PositionRange,
+    Reject,
     RenewAll,
 )
 from sybline.state_machine.replies import (
@@ -171,7 +171,7 @@ class Consumer(Program):
         answered = [self._held.pop() for _ in range(rng.randint(1, len(self._held)))]
         ranges = tuple(PositionRange(first, count) for first, count in sorted((a.position, a.count) for a in answered))
         ack = partial(Ack, is_final=True)
-        return rng.choice((ack, ack, ack, Nack, Discard))(self._caller, self._queue, ranges)
+        return rng.choice((ack, ack, ack, Nack, Reject))(self._caller, self._queue, ranges)
 
     def _heard(self, outcome: object) -> None:
         if isinstance(outcome, Rejected) or not isinstance(outcome, Reply):
@@ -195,7 +195,7 @@ class Messages:
         _, first, command, reply = applied
         if isinstance(command, Enqueue) and command.routing_keys != (self._queue,):
             return
-        if isinstance(command, LeaseMessages | Ack | Nack | Discard) and command.queue != self._queue:
+        if isinstance(command, LeaseMessages | Ack | Nack | Reject) and command.queue != self._queue:
             return
         if isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
             if isinstance(command, EnqueueFrame):
@@ -206,7 +206,7 @@ class Messages:
                 if self.holders.get(position) != b"":
                     raise Violation("delivered again", f"{position} to {command.caller}: {self.holders.get(position)}")
                 self.holders[position] = command.caller.consumer
-        elif isinstance(command, Ack | Nack | Discard) and isinstance(reply, AckResult):
+        elif isinstance(command, Ack | Nack | Reject) and isinstance(reply, AckResult):
             for position in set(positions_of(command.ranges)) - set(positions_of(reply.failed)):
                 if self.holders.get(position) != command.caller.consumer:
                     continue  # the same answer again

@@ -48,17 +48,15 @@ from sybline.state_machine.commands import (
     DeleteRole,
     DeleteUser,
     DeleteVhost,
-    Discard,
     DiscardLost,
     EndGracePeriods,
     EndSessions,
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
-    EnqueueMoved,
+    EnqueueMigrated,
     EnqueuePart,
     Expressions,
-    HoldStreams,
     KeepExchange,
     LeaseMessages,
     Nack,
@@ -73,6 +71,7 @@ from sybline.state_machine.commands import (
     PutVhost,
     RaiseVersion,
     Redrive,
+    Reject,
     ReleaseReader,
     ReleaseUser,
     RemoveBinding,
@@ -93,6 +92,7 @@ from sybline.state_machine.commands import (
     SetClaim,
     SetClock,
     SetIdentities,
+    SetLowDiskCaps,
     SetPassword,
     SetPermissions,
     SetQueueAccess,
@@ -204,8 +204,8 @@ class CommandLog:
             return ChangeBatch(command.caller, (command,))
         if machine.version < 4 or len(self.log) % 5:
             return command
-        if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMoved.since and len(self.log) % 2:
-            return EnqueueMoved(*structs.astuple(command), queue=QUEUES[len(self.log) % len(QUEUES)])
+        if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMigrated.since and len(self.log) % 2:
+            return EnqueueMigrated(*structs.astuple(command), queue=QUEUES[len(self.log) % len(QUEUES)])
         if isinstance(command, EnqueueFrame) and command.producer:
             return EnqueuePart(*structs.astuple(command), part_of=command.sequence)
         if isinstance(command, Tick):
@@ -244,7 +244,7 @@ class CommandLog:
                 ResetReader(*named, "r", offset),
                 DeleteReader(*named, "r"),
                 Replay(*named, rng.choice(QUEUES), offset, tuple(found)),
-                HoldStreams(rng.random() < 0.3),
+                SetLowDiskCaps(rng.random() < 0.3),
             )
         )
 
@@ -333,7 +333,7 @@ class CommandLog:
                 Ack(caller, queue, ranges, True),
                 Nack(caller, queue, ranges, True, rng.random() < 0.5, delays_ms=self._delays(len(ranges))),
                 Nack(caller, queue, ranges, undelivered=self._machine.version > versions.FIRST),
-                Discard(caller, queue, ranges),
+                Reject(caller, queue, ranges),
             )
         )
 

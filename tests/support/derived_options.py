@@ -1,6 +1,6 @@
 """Derives the options of random queues under random policies. As a program: `derived_options.py SEED COUNT`.
 
-Release 0.5.0 runs this file too, so it uses only the names, options and keys of that release.
+Release 0.5.0 runs this file too, so it uses only the options and keys of that release.
 """
 
 import json
@@ -10,9 +10,16 @@ from contextlib import suppress
 from random import Random
 
 from sybline import limits
+from sybline.state_machine.declared import queue_definition
 from sybline.state_machine.declared.binding_arguments import write_json
 from sybline.state_machine.declared.policy_keys import read_definition
-from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options, translate
+from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
+
+if hasattr(queue_definition, "translate"):  # The names in release 0.5.0.
+    arguments_to_options, with_effective_options = queue_definition.translate, QueueDefinition.matching
+else:
+    arguments_to_options = queue_definition.arguments_to_options
+    with_effective_options = QueueDefinition.with_effective_options
 
 STREAM_KEYS = {"max-length-bytes": (0, 40, 90), "max-age": ("1h", "7D")}
 KEYS = {
@@ -55,7 +62,7 @@ def _draw_valid(rng: Random) -> tuple[QueueDefinition, dict]:
     while True:
         arguments = write_json({f"x-{key}": value for key, value in _pick(rng, keys).items() if queue_type})
         with suppress(ValueError):
-            translate(arguments, queue_type)
+            arguments_to_options(arguments, queue_type)
             policy = read_definition(json.dumps(_pick(rng, keys) or {"queue-version": 2}), is_operator=False)
             return QueueDefinition(type=queue_type, arguments=arguments, dead_letters=rng.random() < 0.2), policy
 
@@ -67,7 +74,7 @@ def describe_cases(seed: int, count: int) -> Iterator[str]:
         bare, policy = _draw_valid(rng)
         created = bare.with_defaults(_pick(rng, LIMITS)).with_options(_pick(rng, OPTIONS))
         updated = created.with_options(_pick(rng, OPTIONS)).with_defaults(_pick(rng, LIMITS))
-        for each in (created, updated, created.matching(_pick(rng, OPTIONS))):
+        for each in (created, updated, with_effective_options(created, _pick(rng, OPTIONS))):
             effective = {name: value for name, value in derive_options(each, policy).items() if value != BUILT_IN[name]}
             yield repr((each.type, each.arguments, each.dead_letters, each.options, each.defaults, policy, effective))
 

@@ -309,7 +309,7 @@ def small_commands_in_a_large_cluster(log, size):
         for command in (
             single,
             c.EnqueueFrame(root, ("a.b",), single.runs, b"x", exchanges=(names[0],)),
-            c.EnqueueMoved(root, ("a.b",), single.runs, b"x", exchanges=(names[0],), queue="q"),
+            c.EnqueueMigrated(root, ("a.b",), single.runs, b"x", exchanges=(names[0],), queue="q"),
             c.EnqueuePart(root, ("q",), single.runs, b"x", producer=b"p", sequence=1, part_of=2),
             c.Renew(connection, names[-1], 1_000),
             c.RenewAll(process, connection.consumer, connection.consumer, 1_000),
@@ -325,7 +325,7 @@ def small_commands_in_a_large_cluster(log, size):
             c.ResetReader(*stream, "r", 0),
             c.DeleteReader(*stream, "r"),
             c.Replay(*stream, "q", 0, ()),
-            c.HoldStreams(True),
+            c.SetLowDiskCaps(True),
             c.DiscardLost(root, stream[2], ((0, 1),), (), 0),
             c.TrimStream(*stream),
             c.SuspendExpiry(),

@@ -76,7 +76,7 @@ class Worker:
         while deliveries := self.consumer.take_pending_deliveries():
             positions = [each.position + number for each in deliveries for number in range(each.count)]
             self.received += positions
-            self.consumer.sent(0, 0)
+            self.consumer.update_credit_after_send(0, 0)
             if self._acks:
                 self.ack(positions)
                 self.consumer.add_credit(len(positions))

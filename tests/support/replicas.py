@@ -25,7 +25,6 @@ from sybline.state_machine.commands import (
     CloseSession,
     CreateUser,
     DeclareQueue,
-    Discard,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
@@ -35,6 +34,7 @@ from sybline.state_machine.commands import (
     PasswordHash,
     PositionRange,
     RaiseVersion,
+    Reject,
     Tick,
 )
 from sybline.state_machine.machine import StateMachine
@@ -264,7 +264,7 @@ class Replicas:
 
     def discard(self, caller: Caller, queue: str, positions: Sequence[int]) -> AnyReply:
         """Dead-letter at once."""
-        return self.apply(Discard(caller, queue, ranges_of(positions)))
+        return self.apply(Reject(caller, queue, ranges_of(positions)))
 
     def stats(self, name: str) -> QueueStats:
         """Return what metrics would show of a queue."""

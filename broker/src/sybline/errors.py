@@ -59,7 +59,7 @@ class Overloaded(NotApplied):
     """A capacity limit, named by `limit`, is reached. The caller may retry after `retry_after_s` (Z-6)."""
 
     def __init__(self, limit: str, *, retry_after_s: float = 1.0) -> None:
-        super().__init__(f"{limit} is reached, retry in {retry_after_s:g} s")
+        super().__init__(f"limit reached: {limit}, retry in {retry_after_s:g} s")
         self.limit = limit
         self.retry_after_s = retry_after_s
 

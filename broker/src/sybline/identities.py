@@ -6,8 +6,8 @@ from typing import Final
 KUBERNETES: Final = "kubernetes"  # The issuer of ServiceAccounts. A binding survives a move to another cluster.
 CERTIFICATES: Final = "x509"  # The issuer of the names in client certificates.
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
-# Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.
 RESUMABLE_KEY: Final = "syb-resumable"  # Metadata of Consume: the client can resume its session (T-12).
+# Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.
 CERTIFICATE_LOGIN_KEY: Final = "syb-certificate-login"
 # The console sets these parameters of an authorization request itself, or relies on their defaults.
 RESERVED_PARAMETERS: Final = frozenset(

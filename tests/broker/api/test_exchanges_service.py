@@ -84,7 +84,7 @@ async def test_invalid_request_errors_state_the_cause(client: Client) -> None:
 
 
 @pytest.mark.usefixtures("topology")
-async def test_bindings_come_in_pages_and_can_be_filtered(client: Client) -> None:
+async def test_list_bindings_supports_pagination_and_filters(client: Client) -> None:
     everything = rows(await call(client, "ListBindings"))
     assert everything[:3] == ["bank.x * bank.q>", "events  >bank.x", "events  >shop.x"]
     for only in ({}, {"exchange": "events"}, {"queue": "shop.q"}, {"exchange": "events", "queue": "shop.q"}):
@@ -160,7 +160,7 @@ async def test_check_access_on_an_exchange_applies_the_access_lists_of_bound_que
 
 
 @pytest.mark.parametrize("name", ["Type, Assembly", "*", " padded "])
-async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(client: Client, name: str) -> None:
+async def test_names_with_commas_asterisks_or_spaces_work_in_bindings_and_pagination(client: Client, name: str) -> None:
     await client.create_queue(name)
     await call(client, "CreateExchange", name=name, kind=TOPIC)
     for key in (name, "z"):

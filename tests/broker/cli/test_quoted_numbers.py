@@ -24,6 +24,6 @@ def test_a_quoted_number_is_read_as_that_number(text: str) -> None:
     assert parse(text) == parse(text.replace("'", ""))
 
 
-def test_a_quoted_name_of_digits_stays_text() -> None:
+def test_quoted_numeric_exchange_name_stays_a_string() -> None:
     queues = parse("queues: {q: {type: classic, arguments: {x-dead-letter-exchange: '5'}}}").queues
     assert queues["q"]["arguments"] == {"x-dead-letter-exchange": "5"}

@@ -91,7 +91,7 @@ def test_body_cache_keeps_the_group_of_each_message_but_not_its_scheduled_delive
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))
     assert entry.cost_bytes < len(bodies) + 1_000
     assert list(entry.find(498, 4, 8)) == [(498, 2, 498 * 8, 8), (500, 2, 500 * 8, 8)]
-    assert [entry.labels.label_of(number, 8).group for number in (499, 500)] == ["a", "b"]
+    assert [entry.routing_index.routing_metadata_of(number, 8).group for number in (499, 500)] == ["a", "b"]
 
 
 def test_consecutive_messages_are_delivered_in_order() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.delivery import batcher, consumer, consumers, cutting
-from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
+from sybline.state_machine.commands import Caller, Nack, PositionRange, Reject
 from sybline.state_machine.queues.queue import Queue
 from tests.support.multiplexers import Scene, Worker
 from tests.support.replicas import batch, ranges_of
@@ -64,7 +64,7 @@ async def test_lease_renewal_is_not_split_into_several_commands_at_state_version
     assert [each.end_key for each in scene.log.entries] == [0]
 
 
-@pytest.mark.parametrize("kind", [None, Nack, Discard])
+@pytest.mark.parametrize("kind", [None, Nack, Reject])
 async def test_mass_ack_or_nack_is_split_over_several_log_entries(kind, monkeypatch: pytest.MonkeyPatch) -> None:
     scene = Scene()
     worker = await holding(scene, 95)

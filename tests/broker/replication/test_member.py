@@ -231,7 +231,7 @@ async def test_rejected_command_is_freed_without_garbage_collection(tmp_path: Pa
         assert all(isinstance(each.exception(), NotApplied) for each in waiting)
 
 
-async def test_stopping_a_member_fails_pending_proposals_reads_and_waits_for_a_leader(tmp_path: Path) -> None:
+async def test_stop_aborts_pending_propose_barrier_and_wait_for_leader_calls(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader, handed_over = await propose_without_majority(group, deadline_s=60)
         read = asyncio.create_task(leader.barrier(deadline_s=60))

@@ -154,11 +154,11 @@ def test_low_disk_space_blocks_only_publishes_that_would_grow_a_stream() -> None
     log.declare("q")
     for key in ("s", "bounded"):
         log.publish(key)
-    log.apply(c.HoldStreams(True))
+    log.apply(c.SetLowDiskCaps(True))
     assert reason_of(log.apply(batch(log.root, *[("s", b"x")] * 5))) is Reason.QUEUE_FULL
     for key in ("q", "bounded"):
         log.publish(key)
-    log.apply(c.HoldStreams(False))
+    log.apply(c.SetLowDiskCaps(False))
     log.publish("s")
 
 
@@ -203,7 +203,7 @@ def test_stream_bodies_survive_compaction_and_power_loss_and_trimming_frees_disk
         broker.settle(broker.fetch(1))
         if letters:
             position, body = letters.pop()
-            broker.apply(c.Discard(CALLER, QUEUE, (c.PositionRange(position, 1),)))
+            broker.apply(c.Reject(CALLER, QUEUE, (c.PositionRange(position, 1),)))
             expected.append(body)
         if step % 50 == 49:
             broker.restart(power=True)

@@ -147,9 +147,7 @@ async def test_time_since_the_last_successful_reconcile_is_zero_for_an_empty_que
     assert queue.age_s() == 0.0
 
 
-async def test_stopping_waits_for_the_reconcile_under_way_and_starts_no_other(
-    seen: Seen, queue: ReconcileQueue
-) -> None:
+async def test_stop_waits_for_the_in_flight_reconcile_and_starts_no_new_one(seen: Seen, queue: ReconcileQueue) -> None:
     seen.may_end.clear()
     queue.add("here", "one")
     await until(lambda: seen.under_way["one"] == 1)

@@ -66,7 +66,7 @@ class Model(Messages):
 
     def _apply_to_queue(self, command: object) -> Outcome:
         kinds = (
-            c.Bind | c.ConfigureQueue | c.Purge | c.Redrive | c.Subscribe | c.LeaseMessages | c.Ack | c.Nack | c.Discard
+            c.Bind | c.ConfigureQueue | c.Purge | c.Redrive | c.Subscribe | c.LeaseMessages | c.Ack | c.Nack | c.Reject
         )
         assert isinstance(command, kinds), f"the model lacks {command}"
         queue = self.queues.get(command.queue)
@@ -193,7 +193,7 @@ class Model(Messages):
         return {(number, Reason.SKIPPED, name, count) for (number, name), count in skips.items()}
 
     # --- consuming ---
-    def _settle(self, queue: Queue, command: c.Ack | c.Nack | c.Discard) -> int:
+    def _settle(self, queue: Queue, command: c.Ack | c.Nack | c.Reject) -> int:
         """Ack, nack or reject what the caller leases, and then what it leased until the lease expired (L-6)."""
         ids = [each.position + number for each in command.ranges for number in range(each.count)]
         own = {each.id: each for each in queue.in_state(LEASED, READY) if each.holder == command.caller.consumer}
@@ -203,7 +203,7 @@ class Model(Messages):
         for message in named:
             if isinstance(command, c.Ack):
                 queue.messages.remove(message)
-            elif isinstance(command, c.Discard):
+            elif isinstance(command, c.Reject):
                 self.dead_letter(queue, message, "discarded")
             else:
                 self._nack(queue, message, command.delays_ms[0] if command.delays_ms else 0)

@@ -11,7 +11,7 @@ from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.delivery.consumer import Consumer, merge_ranges
 from sybline.delivery.in_flight import LARGE_BYTES
-from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.commands import Nack, PositionRange, Reject
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
 
@@ -128,8 +128,8 @@ class AmqpConsumer:
         self.settling[self] = None
         self.consumer.settle(self.settlements, acked, [self._build_command(*each) for each in verdicts.items()])
 
-    def _build_command(self, verdict: Verdict, ranges: list[PositionRange]) -> Nack | Discard:
+    def _build_command(self, verdict: Verdict, ranges: list[PositionRange]) -> Nack | Reject:
         holder, queue = self.consumer.holder, self.consumer.queue
         if verdict == "reject":
-            return Discard(holder, queue, merge_ranges(ranges))
+            return Reject(holder, queue, merge_ranges(ranges))
         return Nack(holder, queue, merge_ranges(ranges), batch=True, undelivered=verdict == "unsent")

@@ -162,7 +162,7 @@ class ChannelConsumers:
             client.wire.write(frames := encode_messages(client, self._channel, self.tags, owner, rows))
             owner.header_bytes = (len(frames) - rows.body_bytes) // (rows.messages or 1)
             sent += rows.messages
-        owner.consumer.sent(0, sum([each.count for each in deliveries]) - sent)
+        owner.consumer.update_credit_after_send(0, sum([each.count for each in deliveries]) - sent)
         if owner.no_ack:
             owner.settle()
             owner.refill_credit()

@@ -36,15 +36,15 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     sets, frame_bytes_max = list(map(delivered_properties, read.headers)), client.wire.frame_bytes_max
     uses_leases = owner.consumer.uses_leases
     for row in read.rows:
-        first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
-        route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
-        if label.group and not is_amqp_header_set(row.headers):
-            properties = add_group_header(properties, label.group)
+        first, count, routing, earlier = row.position, row.count, row.routing, row.delivery.acquired_count - 1
+        route, properties = (routing.exchange, routing.routing_key), sets[read.headers[row.headers]]
+        if routing.group and not is_amqp_header_set(row.headers):
+            properties = add_group_header(properties, routing.group)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
-        if dead_letter_info is not None or label.priority or (earlier and owner.counts_deliveries):
+        if dead_letter_info is not None or routing.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
             properties = add_delivery_metadata(
-                properties, label.priority, counted, dead_letter_info, route, wall_time(client.context.api_context)
+                properties, routing.priority, counted, dead_letter_info, route, wall_time(client.context.api_context)
             )
         rest = (
             (b"\1" if earlier else b"\0")

@@ -27,7 +27,7 @@ from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
-from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMoved, EnqueueRun
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueRun
 from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
@@ -124,7 +124,7 @@ class _Batch:
             self.messages.append(waiting.popleft())
         keys, exchanges, _ = zip(*origins, strict=True)
         self._build_command(client, keys, exchanges, range(len(self.messages)), has_options=True)
-        self.command = EnqueueMoved(**structs.asdict(self.command), queue=destination[0])
+        self.command = EnqueueMigrated(**structs.asdict(self.command), queue=destination[0])
 
     def _build_command(
         self,

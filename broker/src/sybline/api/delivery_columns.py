@@ -39,7 +39,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
                 sets.add().MergeFromString(stored)
         if len(read.headers) > 1:
             response.header_numbers.extend([read.headers[row.headers] for row in rows])
-    if read.has_labels:
+    if read.has_routing:
         _add_destinations_priorities_and_groups(read, response)
     if read.dead_letter_info:
         _add_dead_letters(read, response, to_wall)
@@ -55,19 +55,19 @@ def _add_failure_and_delivery_counts(rows: Sequence[Row], response: pb.ConsumeRe
 
 
 def _add_destinations_priorities_and_groups(read: Rows, response: pb.ConsumeResponse) -> None:
-    labels = [row.label for row in read.rows]
-    distinct = dict.fromkeys(labels)
+    routings = [row.routing for row in read.rows]
+    distinct = dict.fromkeys(routings)
     places: dict[tuple[str, str], int] = {}
     numbers = {each: places.setdefault((each.routing_key, each.exchange), len(places)) for each in distinct}
     if len(places) > 1 or (read.queue, "") not in places:
         for routing_key, exchange in places:
             response.destinations.add(routing_key=routing_key, exchange=exchange)
     if len(places) > 1:
-        response.destination_numbers.extend([numbers[each] for each in labels])
+        response.destination_numbers.extend([numbers[each] for each in routings])
     if any(each.priority for each in distinct):
-        response.priorities.extend([each.priority for each in labels])
+        response.priorities.extend([each.priority for each in routings])
     if any(each.group for each in distinct):
-        response.groups.extend([each.group for each in labels])
+        response.groups.extend([each.group for each in routings])
 
 
 def _add_dead_letters(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> None:

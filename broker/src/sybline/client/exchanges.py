@@ -1,4 +1,4 @@
-"""The methods of the asyncio broker that manage exchanges and bindings."""
+"""The exchange and binding methods of the asyncio client, `Broker`."""
 
 import json
 from abc import ABC, abstractmethod

@@ -83,7 +83,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
         "paused" not in given and "x-paused" in definition.decoded_arguments
     ):  # The kept argument must not change the pause.
         own["paused"] = bool(has.get("paused"))
-    return definition.with_options(dict(wanted.options)).matching(own)
+    return definition.with_options(dict(wanted.options)).with_effective_options(own)
 
 
 def argument_warnings(queue: Definition) -> Iterator[str]:

@@ -22,7 +22,7 @@ from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.metadata.labels import LabelRows
+from sybline.state_machine.metadata.routing import RoutingMetadataIndex
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.moves import COPY
@@ -37,7 +37,7 @@ REPAIR_POLL_S: Final = 0.1
 _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
-_LABEL_OVERHEAD_BYTES: Final = 120
+_ROUTING_ROW_BYTES: Final = 120
 _NO_QUEUE: Final = QueueKey("")
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 _DELIVERIES_AHEAD: Final = 1_000  # How many deliveries one disk read-ahead covers.
@@ -59,7 +59,7 @@ class MemoryRequest(NamedTuple):
 
 
 class EntryBodies:
-    """The concatenated bodies, the headers and the labels (routing metadata) of one log entry's messages."""
+    """The concatenated bodies, the headers and the routing metadata of one log entry's messages."""
 
     __slots__ = (
         "_count",
@@ -69,9 +69,9 @@ class EntryBodies:
         "bodies",
         "cost_bytes",
         "headers",
-        "labels",
         "numbers",
         "published_ms",
+        "routing_index",
     )
 
     def __init__(self, command: Enqueue, published_ms: int = 0, numbers: Sequence[int] | None = None) -> None:
@@ -80,20 +80,20 @@ class EntryBodies:
         self.published_ms = published_ms
         headers = command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS
         self.headers = HeaderRows(headers)
-        self.labels = LabelRows(command)
+        self.routing_index = RoutingMetadataIndex(command)
         self.bodies = bytes(command.bodies)
         self.cost_bytes = len(command.bodies) + _ENTRY_OVERHEAD_BYTES
         self.cost_bytes += len(headers.firsts) + len(headers.numbers)
         self.cost_bytes += sum(map(len, headers.sets)) + len(headers.sets) * _SET_OVERHEAD_BYTES
-        self.cost_bytes += self.labels.text_bytes + len(self.labels) * _LABEL_OVERHEAD_BYTES
+        self.cost_bytes += self.routing_index.text_bytes + len(self.routing_index) * _ROUTING_ROW_BYTES
         # Scattered delays make a run of each message, and are delivered from all their entries at once. So that those
-        # fit into the cache, neighbours with the same size and label share a run here.
+        # fit into the cache, neighbours with the same size and routing metadata share a run here.
         self._firsts = array(NUMBERS)  # The number of each run's first message.
         self._offsets = array(NUMBERS)
         self._sizes = array(NUMBERS)
-        number, offset, size, label_firsts = 0, 0, -1, set(self.labels.firsts)
+        number, offset, size, routing_firsts = 0, 0, -1, set(self.routing_index.firsts)
         for run in uniform_size_runs(command) if isinstance(command, EnqueueFrame) and command.sizes else command.runs:
-            if run.size_bytes != size or number in label_firsts:
+            if run.size_bytes != size or number in routing_firsts:
                 size = run.size_bytes
                 self._firsts.append(number)
                 self._offsets.append(offset)
@@ -108,11 +108,14 @@ class EntryBodies:
         delivery, first_id, messages, position = part
         number, bodies = position % _PER_ENTRY, memoryview(self.bodies)
         for first, count, offset, size in self.find(number, messages, delivery.size_bytes):
-            id_, label = first_id + first - number, self.labels.only or self.labels.label_of(first, size)
-            assert label is not None
+            id_, routing = (
+                first_id + first - number,
+                self.routing_index.only or self.routing_index.routing_metadata_of(first, size),
+            )
+            assert routing is not None
             for here, headers in self.headers.header_runs(first, count):
                 end = offset + here * size
-                yield Row(id_, here, size, bodies[offset:end], headers, label, delivery, self.published_ms)
+                yield Row(id_, here, size, bodies[offset:end], headers, routing, delivery, self.published_ms)
                 id_, offset = id_ + here, end
 
     def find(self, number: int, count: int, size_bytes: int) -> Iterator[tuple[int, int, int, int]]:
@@ -127,12 +130,12 @@ class EntryBodies:
         while number < end:
             stop = self._firsts[run + 1] if run + 1 < len(self._firsts) else end
             here = min(stop, end) - number
-            # After compaction, an acked message keeps its position, but has an empty body and no label.
+            # After compaction, an acked message keeps its position, but has an empty body and no routing metadata.
             size = self._sizes[run]
             if (
                 (size == size_bytes or any_size)
                 if size
-                else (not size_bytes and self.labels.label_of(number, 0) is not None)
+                else (not size_bytes and self.routing_index.routing_metadata_of(number, 0) is not None)
             ):
                 yield number, here, self._offsets[run] + (number - self._firsts[run]) * size, size
             number += here

@@ -1,7 +1,7 @@
 """One consumer of a queue: its credit, its leases, and its acks until they are committed (T-3 to T-5).
 
-Each consumer has a session of its own, so the log knows who holds which message. The adapter calls the methods, and is
-notified through `on_change` when there is something to send.
+Each consumer has a session of its own, so the replicated state records who holds which message. The protocol handler
+(gRPC or AMQP) calls the methods, and is notified through `on_change` when there is something to send.
 """
 
 import asyncio
@@ -23,10 +23,10 @@ from sybline.state_machine.commands import (
     Ack,
     Caller,
     CloseSession,
-    Discard,
     LeaseMessages,
     Nack,
     PositionRange,
+    Reject,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
@@ -140,7 +140,7 @@ class Consumer:
         self.unsettled_ranges = 0  # Ranges whose ack or nack is not committed. The adapter bounds them.
         self._tag = 0
         self._acked: list[PositionRange] = []
-        self._others: list[Nack | Discard] = []
+        self._others: list[Nack | Reject] = []
         self._settlements: deque[_Settlement] = deque()
 
     # --- credit and leases ---
@@ -149,7 +149,7 @@ class Consumer:
         self.credit += messages
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
-        self.offer()
+        self.schedule_if_ready()
         if self.credit == 1 and self._acked and not self.unacked:  # With prefetch 1, it idles until the commit.
             self._multiplexer.flush_if_stalled(self.key)
 
@@ -195,7 +195,7 @@ class Consumer:
         self._has_session = bool(leases)
 
     def take_pending_deliveries(self) -> Sequence[Delivery]:
-        """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
+        """Return the next messages to deliver, or () if there are none. Then call `update_credit_after_send`.
 
         The consumer leases nothing more while messages wait to be taken here, so a client that stops reading does not
         withhold further messages from other consumers.
@@ -204,10 +204,10 @@ class Consumer:
             return ()
         deliveries = self._leases.popleft()
         self._is_sending = True
-        self.offer()
+        self.schedule_if_ready()
         return deliveries
 
-    def sent(self, body_bytes: int, missing: int) -> None:
+    def update_credit_after_send(self, body_bytes: int, missing: int) -> None:
         """Update the credit after a delivery. `missing` counts leased messages that were deleted before being sent."""
         self._is_sending = False
         if missing or self.credit_bytes is not None:
@@ -215,7 +215,7 @@ class Consumer:
             self.add_credit(missing, -body_bytes)
             self._free_shared_credit()
 
-    def offer(self) -> None:
+    def schedule_if_ready(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""
         if self.wants_more() and not self._enter_standby_if_inactive():
             self._multiplexer.scheduler.register_waiting_consumer(self.key, self)
@@ -263,7 +263,7 @@ class Consumer:
                 self._has_session = True
                 self._leases.append(outcome.deliveries)
             else:
-                self.offer()
+                self.schedule_if_ready()
         elif isinstance(outcome, NoLeader | Overloaded):
             self._is_paused = True
             asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
@@ -277,7 +277,7 @@ class Consumer:
 
     def _resume_leasing(self) -> None:
         self._is_paused = False
-        self.offer()
+        self.schedule_if_ready()
 
     def check_access(self) -> bool:
         """Return whether the client's session is valid and may consume. If not, drain the consumer."""
@@ -287,7 +287,7 @@ class Consumer:
         return False
 
     # --- acks and nacks ---
-    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         """Ack, nack or reject messages.
 
         `tag` is a sequence number that must increase with each call. Once this call's changes are committed,
@@ -320,7 +320,7 @@ class Consumer:
 
     def _submit_settlement(self) -> None:
         acked, self._acked = self._acked, []
-        commands: list[Ack | Nack | Discard] = [*self._others]
+        commands: list[Ack | Nack | Reject] = [*self._others]
         self._others.clear()
         ranges = len(acked) + sum([len(each.ranges) for each in commands])
         if acked:
@@ -333,7 +333,7 @@ class Consumer:
             for command, weight in weighed:
                 self._submit(settlement, command, weight)
 
-    def _split_commands(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
+    def _split_commands(self, command: Ack | Nack | Reject) -> list[tuple[Ack | Nack | Reject, int]]:
         """Split an ack or nack into commands of bounded cost, and return (command, extra batch weight) pairs."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
@@ -342,12 +342,10 @@ class Consumer:
             return [(command, held)]
         return [(each, BATCH_WEIGHT_MAX) for each in split_by_messages(command)]
 
-    def _submit(self, settlement: _Settlement, command: Ack | Nack | Discard, weight: int) -> None:
+    def _submit(self, settlement: _Settlement, command: Ack | Nack | Reject, weight: int) -> None:
         self._multiplexer.submit(command, partial(self._on_settled, settlement, command, weight), weight=weight)
 
-    def _on_settled(
-        self, settlement: _Settlement, command: Ack | Nack | Discard, weight: int, outcome: Outcome
-    ) -> None:
+    def _on_settled(self, settlement: _Settlement, command: Ack | Nack | Reject, weight: int, outcome: Outcome) -> None:
         if isinstance(outcome, AckResult | Done):  # The latter is the reply to a Nack of undelivered messages.
             if type(outcome) is AckResult and outcome.failed:
                 self.too_late += sum(each.count for each in outcome.failed)
@@ -381,7 +379,7 @@ class Consumer:
         self._multiplexer.scheduler.register_standby(self.key, self.holder.consumer, None)
 
     def drain(self) -> None:
-        """Stop leasing, and have the adapter ask its client to move to a new consumer."""
+        """Stop leasing, and have the protocol handler ask the client to reopen its consumer."""
         self._is_leasing, self.is_draining = False, True  # The scheduler drops it when its turn comes.
         self._on_change()
 

@@ -6,7 +6,7 @@ from itertools import pairwise
 from msgspec import structs
 
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX
-from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
+from sybline.state_machine.commands import Ack, Nack, PositionRange, Reject
 
 
 def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
@@ -39,7 +39,7 @@ def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     return pairwise([*(ordered[len(keys) * number // parts] for number in range(parts)), (1 << 64) - 1])
 
 
-def split_by_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
+def split_by_messages(command: Ack | Nack | Reject) -> Iterator[Ack | Nack | Reject]:
     """Split an ack, nack or reject into commands of at most BATCH_WEIGHT_MAX messages.
 
     Messages are counted rather than ranges, because one requested range may cover many stored ranges.

@@ -21,7 +21,7 @@ from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import without_cc_routing
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.metadata.labels import LabelRows
+from sybline.state_machine.metadata.routing import RoutingMetadataIndex
 
 log = structlog.get_logger(__name__)
 
@@ -63,14 +63,14 @@ async def _read_keys(
         except KeyError:  # They were purged meanwhile, or they stay parked until the entry is repaired.
             continue
         assert messages is not None, "a position names an entry with messages"
-        labels = LabelRows(messages)
+        routing_index = RoutingMetadataIndex(messages)
         header_rows = HeaderRows(messages.headers if isinstance(messages, EnqueueFrame) else NO_HEADERS)
         for key, position in of_entry:
             number = position % limits.BATCH_MESSAGES_MAX
-            if (label := labels.label_of(number, size_bytes=1)) is not None:
+            if (routing := routing_index.routing_metadata_of(number, size_bytes=1)) is not None:
                 _, headers = next(header_rows.header_runs(number, 1))
                 headers = headers if version >= versions.COPIES_TRAVEL_TOGETHER else without_cc_routing(headers)
-                found.append((key, label.routing_key, headers))
+                found.append((key, routing.routing_key, headers))
                 if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:
                     return tuple(found)
         await asyncio.sleep(0)  # Decoding an entry may take milliseconds.

@@ -23,13 +23,13 @@ from sybline.state_machine.commands import (
     AnyCommand,
     ConsumerBatch,
     ConsumerCommand,
-    Discard,
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
-    EnqueueMoved,
+    EnqueueMigrated,
     LeaseMessages,
     Nack,
+    Reject,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
@@ -92,7 +92,7 @@ class Multiplexer:
         if isinstance(command, EnqueueFrame):
             if type(command) in UNBATCHED_PUBLISHES:
                 size += BATCH_BYTES_MAX  # It gets an entry of its own.
-                if isinstance(command, EnqueueMoved):
+                if isinstance(command, EnqueueMigrated):
                     runs = [(command.destination(0)[::-1], run.count) for run in command.runs]
             size += len(command.sizes)
             # Loops instead of `sum`, because most publishes have at most one of each.
@@ -145,7 +145,7 @@ class Multiplexer:
             return
         if type(command) is LeaseMessages:
             weight += command.amount
-        elif isinstance(command, Ack | Nack | Discard):
+        elif isinstance(command, Ack | Nack | Reject):
             weight += len(command.ranges)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
         self._submitted += 1
@@ -162,7 +162,7 @@ class Multiplexer:
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, for a call that waits. Acks and nacks are batched."""
-        if not isinstance(command, Ack | Nack | Discard):
+        if not isinstance(command, Ack | Nack | Reject):
             return await self._log.propose(command, deadline_s=deadline_s)
         reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self.submit(command, partial(set_outcome, reply), deadline_s)

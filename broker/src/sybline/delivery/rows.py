@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
-from sybline.state_machine.metadata.labels import Label
+from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 
@@ -18,14 +18,14 @@ _GROWTH_MAX: Final = 6  # In JSON, one byte of those may become `null, ` or `\u0
 
 
 class Row(Struct, gc=False):
-    """Consecutive messages of a delivery with the same body size, headers and label (routing metadata)."""
+    """Consecutive messages of a delivery with the same body size, headers and routing metadata."""
 
     position: int  # The id of the first message.
     count: int
     size: int  # Of each body.
     bodies: memoryview
     headers: bytes
-    label: Label
+    routing: RoutingMetadata
     delivery: Delivery
     published_ms: int  # In log time.
 
@@ -36,10 +36,10 @@ class Rows:
     __slots__ = (
         "_bytes",
         "_last_info",
-        "_last_label",
+        "_last_routing",
         "body_bytes",
         "dead_letter_info",
-        "has_labels",
+        "has_routing",
         "headers",
         "messages",
         "queue",
@@ -52,15 +52,15 @@ class Rows:
         self.dead_letter_info = dead_letter_info
         self.rows: list[Row] = []
         self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
-        self.has_labels = False  # Whether any row has a label other than the queue's name.
+        self.has_routing = False  # Whether any row has routing metadata other than the queue's name.
         self.messages = self.body_bytes = 0
         self._bytes = 0  # The size of all bodies and metadata.
         self._last_info: DeadLetterInfo | None = None
-        self._last_label = Label(queue)
+        self._last_routing = RoutingMetadata(queue)
 
     def add(self, row: Row) -> bool:
         """Add a row, or return False if the response is full. The first row always fits."""
-        headers, label = row.headers, row.label
+        headers, routing = row.headers, row.routing
         size = body_bytes = row.count * row.size
         is_new = headers not in self.headers
         if is_new and headers:
@@ -69,9 +69,9 @@ class Rows:
             return False
         if is_new:
             self.headers[headers] = len(self.headers)
-        if label != self._last_label or label.group:
-            self._last_label, self.has_labels = label, True
-            size += len((label.routing_key + label.exchange + label.group).encode())
+        if routing != self._last_routing or routing.group:
+            self._last_routing, self.has_routing = routing, True
+            size += len((routing.routing_key + routing.exchange + routing.group).encode())
         if (
             self.dead_letter_info
             and (dead_letter_info := self.dead_letter_info.get(row.delivery.position)) is not None

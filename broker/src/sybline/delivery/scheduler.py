@@ -31,7 +31,7 @@ from sybline.state_machine.commands import (
     LeaseMessages,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.labels import exchanges_of
+from sybline.state_machine.metadata.routing import exchanges_of
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import Leased, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey, name_of

@@ -11,7 +11,7 @@ class CreditSharer(Protocol):
     def used_credit(self) -> int:
         """Return how many messages this consumer has leased or requested."""
 
-    def offer(self) -> None:
+    def schedule_if_ready(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""
 
 
@@ -56,4 +56,4 @@ class SharedCredit:
         if self._is_exhausted and (not self.limit or self._available_credit() > 0):
             self._is_exhausted = False
             for each in self._sharers:
-                each.offer()
+                each.schedule_if_ready()

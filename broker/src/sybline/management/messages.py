@@ -34,11 +34,11 @@ from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     Ack,
-    Discard,
     EnqueueRun,
     LeaseMessages,
     Nack,
     PositionRange,
+    Reject,
 )
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.permissions.actions import Action
@@ -188,7 +188,7 @@ async def get_messages(request: ManagementRequest) -> Response:
     if kept and asked.ackmode == "ack_requeue_false":
         await request.gate.execute(call, Ack(call.caller, queue, _list_ranges(kept), batch=True))
     elif kept:
-        await request.gate.execute(call, Discard(call.caller, queue, _list_ranges(kept)))
+        await request.gate.execute(call, Reject(call.caller, queue, _list_ranges(kept)))
     return _respond_with_messages(list(shown.values()))
 
 
@@ -237,13 +237,13 @@ async def _read_leased_messages(
 
 
 def _message_metadata_to_json(request: ManagementRequest, rows: Rows, row: Row) -> Json:
-    label, dead_letter_info = row.label, rows.dead_letter_info.get(row.delivery.position)
-    route = label.exchange, label.routing_key
+    routing, dead_letter_info = row.routing, rows.dead_letter_info.get(row.delivery.position)
+    route = routing.exchange, routing.routing_key
     stored = messages.delivered_properties(row.headers)
-    if label.group and not is_amqp_header_set(row.headers):
-        stored = messages.add_group_header(stored, label.group)
+    if routing.group and not is_amqp_header_set(row.headers):
+        stored = messages.add_group_header(stored, routing.group)
     properties = messages.add_delivery_metadata(
-        stored, label.priority, 0, dead_letter_info, route, wall_time(request.api_context)
+        stored, routing.priority, 0, dead_letter_info, route, wall_time(request.api_context)
     )
     exchange, routing_key = (dead_letter_info is not None and dead_letter_info.route) or route
     return {

@@ -41,7 +41,7 @@ class TargetCapacity:
             self._used_bytes = listed.message_bytes
 
     def limit_to_one_per_consumer(self, depth: Depth) -> None:
-        """Limit the move to one message per consumer, and only once the consumers have received all earlier ones."""
+        """Cap the next batch at one message per consumer of the target, or at zero while it has ready messages."""
         self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
 
     def count_messages_that_fit(self, sizes: Sequence[int]) -> int:

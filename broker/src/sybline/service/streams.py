@@ -25,7 +25,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.commands import Caller, EndGracePeriods, HoldStreams, OpenReader, ReleaseReader
+from sybline.state_machine.commands import Caller, EndGracePeriods, OpenReader, ReleaseReader, SetLowDiskCaps
 from sybline.state_machine.declared.stream_starts import ReadOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason, Rejected
@@ -186,7 +186,7 @@ class StreamOperations:
 
     async def _propose_stream_growth_limit(self, *, is_held: bool) -> None:
         try:
-            await self._log.propose(HoldStreams(is_held), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            await self._log.propose(SetLowDiskCaps(is_held), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         except SyblineError as error:  # This member or the next leader tries again.
             log.info("stream_hold_not_stored", why=str(error))
             return

@@ -21,7 +21,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns, HeaderRows, join_headers, shared_headers
-from sybline.state_machine.metadata.labels import delivery_options_of, exchanges_of
+from sybline.state_machine.metadata.routing import delivery_options_of, exchanges_of
 from sybline.state_machine.queues.enqueue.appending import FastPathAppender, count_fast_path_messages
 from sybline.state_machine.queues.enqueue.parts import count_messages
 from sybline.state_machine.replies import AnyReply, Enqueued, Replies

@@ -152,7 +152,7 @@ class CheckpointedLog(SegmentedLog):
         with self.limit_sync():
             self.salvage.clear_vote_floor(self._path)
 
-    def release_damaged_generations(self) -> None:
+    def schedule_removal_of_damaged_logs(self) -> None:
         """Schedule the removal of the damaged log directories that were kept for recovery."""
         with self.limit_sync():
             for path in self.salvage.release():
@@ -370,7 +370,9 @@ class CheckpointedLog(SegmentedLog):
         )
 
     def run_cold_file_job(self, store: ColdStore, run: Callable[[], None]) -> None:
-        """Run a cold file job, unless a snapshot has replaced `store`. Any thread may call this, one at a time.
+        """Run a cold-file maintenance job, such as a compaction, unless a snapshot install has replaced `store`.
+
+        Any thread may call this, one at a time.
 
         Raises:
             OSError, CorruptData: the member must stop.

@@ -28,7 +28,7 @@ from sybline.storage.snapshot import (
     FIXED_BYTES,
     PARTIAL_NAME,
     SnapshotHeader,
-    VerifiedGeneration,
+    VerifiedLogDirectory,
     decode_header,
     header_bytes,
     verify_received_snapshot,
@@ -48,7 +48,7 @@ class SnapshotAnnouncement:
 class AdoptGeneration(Protocol):
     """The callback through which the journal decides whether to switch to a verified generation."""
 
-    def __call__(self, installation: "Installation", verified: VerifiedGeneration) -> bool:
+    def __call__(self, installation: "Installation", verified: VerifiedLogDirectory) -> bool:
         """Switch to the generation and return True, or return False if it is not needed."""
 
 
@@ -95,7 +95,7 @@ class Installation:
         self._is_working = False
         self._verified_cold: set[ColdFileName] = set()
         self._no_space_error: OSError | None = None  # kept, because a second sync would not report it again
-        self._verified: VerifiedGeneration | None = None
+        self._verified: VerifiedLogDirectory | None = None
         self._is_open = True
         files.make_directory(path)
 

@@ -34,7 +34,7 @@ from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segmented_log import JournalOptions, SyncBatch
 from sybline.storage.salvage.startup import DamagePolicy, Startup
 from sybline.storage.salvage.store import QuarantinedLogs
-from sybline.storage.snapshot import Snapshot, VerifiedGeneration, describe_snapshot
+from sybline.storage.snapshot import Snapshot, VerifiedLogDirectory, describe_snapshot
 from sybline.storage.vote import VoteFile
 
 __all__ = [
@@ -291,7 +291,7 @@ class Journal(CheckpointedLog):
         ]
         return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
-    def _adopt_generation(self, installation: Installation, verified: VerifiedGeneration) -> bool:
+    def _adopt_generation(self, installation: Installation, verified: VerifiedLogDirectory) -> bool:
         """Switch to the log directory of a received snapshot, and return True.
 
         Return False if the log already has the snapshot's last entry, unless the installation is forced.
@@ -313,7 +313,7 @@ class Journal(CheckpointedLog):
                 self._failed = self._failed or not switched
         return True
 
-    def _switch_generation(self, verified: VerifiedGeneration) -> None:
+    def _switch_generation(self, verified: VerifiedLogDirectory) -> None:
         sequence = verified.recovered.index.tail.header.sequence
         self._directory.save_current_generation(CurrentGeneration(self._newest_generation, sequence))
         if self._batch is not None:

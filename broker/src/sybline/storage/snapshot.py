@@ -222,7 +222,7 @@ def describe_snapshot(
     return SnapshotHeader(checkpoint.index, checkpoint.term, tuple(rows), base, seed), partial
 
 
-class VerifiedGeneration:
+class VerifiedLogDirectory:
     """The log directory of a received snapshot: verified, durable and ready for writing."""
 
     def __init__(self, recovered: RecoveredGeneration, tail: File, state: SavedState) -> None:
@@ -264,8 +264,8 @@ def verify_received_snapshot(
     term: int,
     verified: Container[ColdFileName] = (),
     own: Container[str] = (),
-) -> VerifiedGeneration:
-    """Make the files of a snapshot durable, verify every record, and open them as a generation.
+) -> VerifiedLogDirectory:
+    """Fsync and verify a received snapshot's files, and open them as a writable log directory.
 
     `verified` names the files that have passed `verify_cold_file`. For `own`, see `verify_snapshot_files`.
 
@@ -292,4 +292,4 @@ def verify_received_snapshot(
         undo.callback(state.close)
         tail = open_as_active_segment(files, recovered.index.tail)
         undo.pop_all()
-    return VerifiedGeneration(recovered, tail, state)
+    return VerifiedLogDirectory(recovered, tail, state)

@@ -18,7 +18,6 @@ from sybline.state_machine.commands import (
     Caller,
     DeclareQueue,
     DeliveryOptions,
-    Discard,
     Enqueue,
     EnqueueBatch,
     Expressions,
@@ -27,6 +26,7 @@ from sybline.state_machine.commands import (
     Policy,
     PutPolicy,
     PutVhost,
+    Reject,
     SetPermissions,
     Tick,
     VhostSettings,
@@ -132,7 +132,7 @@ def test_batched_publish_fast_path_gives_the_same_results_as_the_per_message_pat
         leased = positions_of(twins.apply(LeaseMessages(root, queue, rng.randint(1, 30), limits.MIB, 400)))
         ranges = ranges_of(each for each in leased if rng.random() < 0.8)
         twins.apply(
-            rng.choice((Ack(root, queue, ranges, True, True), Nack(root, queue, ranges), Discard(root, queue, ranges)))
+            rng.choice((Ack(root, queue, ranges, True, True), Nack(root, queue, ranges), Reject(root, queue, ranges)))
         )
         twins.now_ms += rng.choice((0, 50, 300))
         twins.apply(Tick())

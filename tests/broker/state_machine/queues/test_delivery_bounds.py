@@ -179,9 +179,7 @@ def test_drop_oldest_queue_accepts_large_bursts_while_its_dead_letter_target_has
 
 
 @pytest.mark.parametrize(("acked", "dropped"), [(0, 10), (5, 5)])
-def test_drop_oldest_defers_part_of_a_large_overflow_and_keeps_those_messages_if_acks_free_space_first(
-    replicas, monkeypatch, acked, dropped
-):
+def test_drop_oldest_evicts_in_batches_and_evicts_fewer_if_acks_free_space(replicas, monkeypatch, acked, dropped):
     monkeypatch.setattr(overflow, "DROPPED_PER_ENTRY_MAX", 2)
     monkeypatch.setattr(overflow, "_INSPECTED_MAX", 2)
     declare(replicas, "q", 10, overflow="drop_oldest")

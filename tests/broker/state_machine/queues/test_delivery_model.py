@@ -192,7 +192,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
 
     def _consumer_command(
         self, rng: Random
-    ) -> c.LeaseMessages | c.Ack | c.Nack | c.Discard | c.Subscribe | c.Unsubscribe:
+    ) -> c.LeaseMessages | c.Ack | c.Nack | c.Reject | c.Subscribe | c.Unsubscribe:
         queues = self.model.queues.values()
         held = [(queue, each) for queue in queues for each in queue.in_state(LEASED, READY) if each.holder]
         if held and rng.random() < 0.55:
@@ -202,7 +202,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             named = caller, queue.name, ranges_of(each.id for each in (first, *others) if each.id)
             delayed = c.Nack(*named, True, delays_ms=(rng.choice((300, 5_000)),) * len(named[2]))
             nack = c.Nack(*named, True)
-            return rng.choice((c.Ack(*named, True, True), nack, nack, delayed, c.Discard(*named)))
+            return rng.choice((c.Ack(*named, True, True), nack, nack, delayed, c.Reject(*named)))
         caller, name = rng.choice(self.consumers), self._queue(rng)
         if name in self.model.queues and self.model.queues[name].is_tracked:
             subscribed = [each.consumer for each in self.model.queues[name].subscriptions]

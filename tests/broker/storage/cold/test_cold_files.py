@@ -17,7 +17,7 @@ from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointThresholds
 from sybline.state_machine import versions
 from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
-from sybline.state_machine.metadata.labels import Label, LabelRows
+from sybline.state_machine.metadata.routing import RoutingMetadata, RoutingMetadataIndex
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import LiveMessages
 from sybline.storage.cold.cold_store import JOIN_FILES
@@ -430,7 +430,9 @@ def test_compaction_keeps_unacked_messages_with_empty_bodies_and_their_metadata(
     broker.restart()
     for position in empty:
         entry = broker.journal.read_stored_entry(position // PER_ENTRY)
-        assert LabelRows(codec.decode_command(entry.payload)).label_of(0, 0) == Label(QUEUE, priority=7)
+        assert RoutingMetadataIndex(codec.decode_command(entry.payload)).routing_metadata_of(0, 0) == RoutingMetadata(
+            QUEUE, priority=7
+        )
     assert len(broker.journal.read_stored_entry(empty[0] // PER_ENTRY).payload) < 200
 
 

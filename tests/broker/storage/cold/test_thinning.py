@@ -22,7 +22,7 @@ from sybline.state_machine.commands import (
     uniform_size_runs,
 )
 from sybline.state_machine.metadata.headers import join_headers
-from sybline.state_machine.metadata.labels import Label
+from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.storage.log.records import PayloadCompressor, decompress
 from tests.support.replicas import batch, frame
 
@@ -119,21 +119,25 @@ def test_reading_a_compacted_entry_never_returns_the_wrong_body_for_a_removed_me
     assert found(stored, 0, len(messages), 1) == []
 
 
-LABELS = st.builds(
-    Label, st.sampled_from(("a", "b", "")), st.sampled_from(("", "x")), st.integers(0, 1), st.sampled_from(("", "g"))
+ROUTINGS = st.builds(
+    RoutingMetadata,
+    st.sampled_from(("a", "b", "")),
+    st.sampled_from(("", "x")),
+    st.integers(0, 1),
+    st.sampled_from(("", "g")),
 )
-Published = tuple[Label, bytes, bytes]  # with headers and body
+Published = tuple[RoutingMetadata, bytes, bytes]  # with headers and body
 
 
-def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
-    marks = DeliveryOptions(delay_ms=5 * label.priority, priority=label.priority, group=label.group)
+def publish_of(routing: RoutingMetadata, headers: bytes, body: bytes) -> EnqueueFrame:
+    marks = DeliveryOptions(delay_ms=5 * routing.priority, priority=routing.priority, group=routing.group)
     return EnqueueFrame(
         CALLER,
-        ("unused", label.routing_key),
+        ("unused", routing.routing_key),
         (EnqueueRun(1, 1, len(body)),),
         memoryview(body),
         headers=join_headers([(1, headers)]),
-        exchanges=("", label.exchange) if label.exchange else (),
+        exchanges=("", routing.exchange) if routing.exchange else (),
         delivery_options=(marks,) if marks != NO_DELIVERY_OPTIONS or not body else (),
     )
 
@@ -143,7 +147,11 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     assert command is not None
     stored = EntryBodies(command)
     return {
-        number: (stored.labels.label_of(number, len(body)), next(stored.headers.header_runs(number, 1))[1], body)
+        number: (
+            stored.routing_index.routing_metadata_of(number, len(body)),
+            next(stored.headers.header_runs(number, 1))[1],
+            body,
+        )
         for number, (_, _, sent) in enumerate(messages)
         for body in found(stored, number, 1, len(sent))
     }
@@ -151,7 +159,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
 
 @settings(deadline=None)
 @given(
-    st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
+    st.lists(st.tuples(ROUTINGS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
     st.data(),
 )
 def test_compaction_keeps_message_metadata_and_distinguishes_empty_from_removed_bodies(

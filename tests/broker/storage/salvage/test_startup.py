@@ -80,9 +80,7 @@ def test_deleting_quarantined_log_files_keeps_the_last_term_and_index_used_for_v
 
 @pytest.mark.parametrize("name", ["CURRENT", "MEMBERS"])
 @pytest.mark.parametrize("content", [None, b"{}"], ids=["missing", "damaged"])
-def test_missing_or_damaged_log_directory_pointer_or_membership_file_loses_no_entries(
-    name: str, content: bytes | None
-) -> None:
+def test_missing_or_corrupt_current_or_members_file_loses_no_log_entries(name: str, content: bytes | None) -> None:
     disk = stored_log(voters=1, checkpoint=5)
     disk.damage(GROUP / name, content)
     journal = start(disk)

@@ -20,7 +20,7 @@ from sybline.service.header_sets import read_header_set
 from sybline.service.validation import check_idempotency_key, check_queue_name, invalid
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
-from sybline.state_machine.metadata.labels import Label
+from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, PeekedMessage
@@ -81,9 +81,9 @@ class MessageAdministration:
         contents = await self._read_bodies_and_metadata(call, key, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
-            body, headers, label = contents.get(each.position, (b"", b"", Label("")))
+            body, headers, routing = contents.get(each.position, (b"", b"", RoutingMetadata("")))
             message = self._message_to_proto(
-                each, body[request.body_offset : request.body_offset + body_bytes_max], headers, label
+                each, body[request.body_offset : request.body_offset + body_bytes_max], headers, routing
             )
             message.body_offset = request.body_offset
             size += message.ByteSize()
@@ -96,13 +96,15 @@ class MessageAdministration:
 
     async def _read_bodies_and_metadata(
         self, call: Call, queue: QueueKey, page: Sequence[PeekedMessage]
-    ) -> dict[int, tuple[bytes, bytes, Label]]:
+    ) -> dict[int, tuple[bytes, bytes, RoutingMetadata]]:
         """Return (body, headers, routing metadata) by message id, skipping messages that have since left the queue."""
         deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
-        return {row.position: (bytes(row.bodies), row.headers, row.label) async for each in read for row in each.rows}
+        return {row.position: (bytes(row.bodies), row.headers, row.routing) async for each in read for row in each.rows}
 
-    def _message_to_proto(self, peeked: PeekedMessage, body: bytes, headers: bytes, label: Label) -> pb.StoredMessage:
+    def _message_to_proto(
+        self, peeked: PeekedMessage, body: bytes, headers: bytes, routing: RoutingMetadata
+    ) -> pb.StoredMessage:
         return pb.StoredMessage(
             id=peeked.position,
             state=_STATES[peeked.state],
@@ -115,9 +117,9 @@ class MessageAdministration:
             if peeked.dead_letter_info is None
             else dead_letter_to_proto(peeked.dead_letter_info, wall_time(self._api_context)),
             session=peeked.holder.hex(),
-            destination=streams_pb2.Destination(exchange=label.exchange, routing_key=label.routing_key),
-            priority=label.priority,
-            group=label.group,
+            destination=streams_pb2.Destination(exchange=routing.exchange, routing_key=routing.routing_key),
+            priority=routing.priority,
+            group=routing.group,
             ready_at_ms=peeked.ready_at_ms,
             expires_at_ms=peeked.expires_at_ms,
         )

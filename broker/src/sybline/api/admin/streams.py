@@ -72,7 +72,7 @@ class StreamAdministration:
     def _message_to_proto(
         self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: RetainedRange
     ) -> pb.StoredMessage:
-        body, label = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.label
+        body, routing = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.routing
         info = run.dead_letter_info
         return pb.StoredMessage(
             id=offset,
@@ -83,9 +83,9 @@ class StreamAdministration:
             age_ms=max(0, self._now_ms() + self._machine().log_time_converter.timer_offset_ms - run.entered_ms),
             headers=read_header_set(row.headers) if row.headers else None,
             dead_letter=None if info is None else dead_letter_to_proto(info, wall_time(self._api_context)),
-            destination={"exchange": label.exchange, "routing_key": label.routing_key},
-            priority=label.priority,
-            group=label.group,
+            destination={"exchange": routing.exchange, "routing_key": routing.routing_key},
+            priority=routing.priority,
+            group=routing.group,
         )
 
     async def replay_stream(self, call: Call, request: pb.ReplayStreamRequest) -> bytes:
@@ -100,7 +100,11 @@ class StreamAdministration:
         has_quota = self._machine().vhost(call.caller.vhost).settings.max_bytes is not None
         messages = {
             offset: ReplayedMessage(
-                offset + run.shift, row.size, len(row.headers) if has_quota else 0, row.label.priority, row.label.group
+                offset + run.shift,
+                row.size,
+                len(row.headers) if has_quota else 0,
+                row.routing.priority,
+                row.routing.group,
             )
             async for offset, row, run in self._read_messages(call, request.name, found)
         }

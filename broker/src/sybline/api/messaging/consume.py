@@ -40,7 +40,7 @@ from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
 from sybline.state_machine import versions
-from sybline.state_machine.commands import Discard, Nack
+from sybline.state_machine.commands import Nack, Reject
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
@@ -231,7 +231,7 @@ class ConsumeStream:
         self._requests += 1
         done = read_ranges(request.done, consumer.uses_leases)
         messages = sum([each.count for each in done])
-        others: list[Nack | Discard] = []
+        others: list[Nack | Reject] = []
         if request.HasField("returned") or request.HasField("rejected"):
             others = read_nacks_and_rejects(request, consumer)
             messages += sum(each.count for command in others for each in command.ranges)
@@ -349,7 +349,9 @@ class ConsumeStream:
         if rows is None:
             return partial(self._read_and_send, deliveries)
         response = self._encode(rows)
-        self._consumer.sent(rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages)
+        self._consumer.update_credit_after_send(
+            rows.body_bytes, sum([each.count for each in deliveries]) - rows.messages
+        )
         return None if self._try_write and self._try_write(response) else partial(self._call.context.write, response)
 
     async def _read_and_send(self, deliveries: Sequence[Delivery]) -> None:
@@ -362,7 +364,7 @@ class ConsumeStream:
                 missing -= rows.messages
                 body_bytes += rows.body_bytes
                 await write(self._encode(rows))
-        self._consumer.sent(body_bytes, missing)
+        self._consumer.update_credit_after_send(body_bytes, missing)
 
     def _encode(self, rows: Rows) -> bytes:
         response = self._begin_response()

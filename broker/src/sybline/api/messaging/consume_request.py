@@ -13,7 +13,7 @@ from sybline.delivery.consumer import Consumer
 from sybline.delivery.resumption import ConsumerResumeState, NackedStreamMessage
 from sybline.service.validation import check_known_fields, invalid
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
+from sybline.state_machine.commands import Caller, Nack, PositionRange, Reject
 from sybline.v1 import streams_pb2 as pb
 
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
@@ -30,14 +30,14 @@ def parse_request(raw: bytes) -> pb.ConsumeRequest:
         raise invalid("request", "request is malformed") from error
 
 
-def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
+def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Reject]:
     """Return the commands for the nacked and the rejected messages of a request."""
-    commands: list[Nack | Discard] = []
+    commands: list[Nack | Reject] = []
     if returned := read_ranges(request.returned, consumer.uses_leases):
         delays_ms = _parse_nack_delays_ms(request, returned)
         commands.append(Nack(consumer.holder, consumer.queue, returned, batch=True, delays_ms=delays_ms))
     if rejected := read_ranges(request.rejected, consumer.uses_leases):
-        commands.append(Discard(consumer.holder, consumer.queue, rejected))
+        commands.append(Reject(consumer.holder, consumer.queue, rejected))
     return commands
 
 

@@ -23,7 +23,7 @@ from sybline.delivery.publish_batch import build_batch
 from sybline.service.errors import CallError, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
 from sybline.state_machine.commands import Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
-from sybline.state_machine.metadata.labels import split_destinations
+from sybline.state_machine.metadata.routing import split_destinations
 from sybline.v1 import streams_pb2 as pb
 
 _key_number = attrgetter("key_number")

@@ -101,7 +101,7 @@ class _Messaging:
     def _encode_fetch_response(self, read: Rows, write_cursor: Callable[[int], str] | None = None) -> bytes:
         response, to_wall = pb.FetchMessagesResponse(), wall_time(self._api_context)
         for row in read.rows:
-            size, label, dead_letter_info = row.size, row.label, read.dead_letter_info.get(row.delivery.position)
+            size, routing, dead_letter_info = row.size, row.routing, read.dead_letter_info.get(row.delivery.position)
             for number in range(row.count):
                 response.messages.add(
                     id=None if write_cursor else self._ids.encode(row.position + number),
@@ -109,10 +109,10 @@ class _Messaging:
                     cursor=write_cursor(row.position + number + 1) if write_cursor else None,
                     body=bytes(row.bodies[number * size : (number + 1) * size]),
                     headers=read_header_set(row.headers),
-                    routing_key=label.routing_key,
-                    exchange=label.exchange,
-                    priority=label.priority,
-                    group=label.group,
+                    routing_key=routing.routing_key,
+                    exchange=routing.exchange,
+                    priority=routing.priority,
+                    group=routing.group,
                     published_ms=to_wall(row.published_ms),
                     failures=row.delivery.failures,
                     deliveries=row.delivery.acquired_count,

@@ -18,7 +18,7 @@ from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.commands import Discard, Nack, OpenReader, PositionRange, ReleaseReader, StoreOffset
+from sybline.state_machine.commands import Nack, OpenReader, PositionRange, Reject, ReleaseReader, StoreOffset
 from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.state_machine.streams.history import NamedReader
 from sybline.state_machine.streams.reads import StreamView
@@ -77,7 +77,7 @@ class OffsetStoringReader(StreamReader):
         if known is not None and known.holder == self.token:
             if self._is_standby:
                 self._is_standby, self._cursor, self._stored = False, known.offset, known.offset
-                self.offer()
+                self.schedule_if_ready()
             return stream
         may_wait = self._may_stand_by and self._machine().version >= versions.STANDBY_READERS
         if known is not None and may_wait and (known.holder or self._is_standby):
@@ -107,7 +107,7 @@ class OffsetStoringReader(StreamReader):
         if self._is_closed:
             self._release_reader_name()
         elif isinstance(outcome, Done):
-            self.offer()
+            self.schedule_if_ready()
         elif isinstance(outcome, Rejected) and not _is_fenced(outcome):
             self._fail(outcome)
             self._on_change()
@@ -143,7 +143,7 @@ class OffsetStoringReader(StreamReader):
             self._mark_offsets_done(offset, offset + 1)
         if self._redelivery is not None:
             self._redelivery.cancel()
-        self._redelivery = loop.call_at(self._nacked[0][0], self.offer) if self._nacked else None
+        self._redelivery = loop.call_at(self._nacked[0][0], self.schedule_if_ready) if self._nacked else None
         return []
 
     def _select_deliverable(self, read: Rows, start: int, end: int) -> Rows:
@@ -162,9 +162,9 @@ class OffsetStoringReader(StreamReader):
             self._failures.pop(offset, None)
 
     # --- acks ---
-    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         self._free_credit(acked, others)
-        for each in (*acked, *(each for command in others if type(command) is Discard for each in command.ranges)):
+        for each in (*acked, *(each for command in others if type(command) is Reject for each in command.ranges)):
             self._mark_offsets_done(each.position, each.position + each.count)
         for command in others:
             if type(command) is Nack:
@@ -182,7 +182,7 @@ class OffsetStoringReader(StreamReader):
                 self._failures[offset] = self._failures.get(offset, 0) + 1
                 self._waiting.add(offset)
                 heappush(self._nacked, (now_s + delay_ms / 1000, offset))
-        self.offer()
+        self.schedule_if_ready()
 
     def _schedule_offset_store(self) -> None:
         if not self._is_storing:

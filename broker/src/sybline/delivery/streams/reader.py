@@ -13,7 +13,7 @@ from sybline.delivery.rows import Rows
 from sybline.delivery.streams.bodies import apply_filter
 from sybline.delivery.streams.turns import ReaderScheduler
 from sybline.errors import DataDamaged
-from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.commands import Nack, PositionRange, Reject
 from sybline.state_machine.declared.stream_starts import ReadOptions
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
@@ -62,9 +62,9 @@ class StreamReader(Consumer):
         self._least_lag = inf  # Since it left the tail.
 
     # --- turns ---
-    def offer(self) -> None:
+    def schedule_if_ready(self) -> None:
         if self.wants_more():
-            self._turns.offer(self)
+            self._turns.register(self)
 
     def deliver_next_batch(self, *, is_short: bool) -> int:
         """Move the cursor over the next messages, and pass them to the adapter; see `ScheduledReader`."""
@@ -175,17 +175,17 @@ class StreamReader(Consumer):
         return kept
 
     # --- acks ---
-    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         self._free_credit(acked, others)
         self._count_skipped_messages(others)
         self.settled_tag = tag
         self._on_change()
 
-    def _count_skipped_messages(self, commands: Sequence[Nack | Discard]) -> None:
+    def _count_skipped_messages(self, commands: Sequence[Nack | Reject]) -> None:
         for command in commands:
             self._turns.skipped[self.number] += sum([each.count for each in command.ranges])
 
-    def _free_credit(self, acked: Sequence[PositionRange], others: Sequence[Nack | Discard]) -> None:
+    def _free_credit(self, acked: Sequence[PositionRange], others: Sequence[Nack | Reject]) -> None:
         ranges = [*acked, *(each for command in others for each in command.ranges)]
         self.unacked = max(0, self.unacked - sum([each.count for each in ranges]))
         self._free_shared_credit()

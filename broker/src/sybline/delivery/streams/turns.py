@@ -53,7 +53,7 @@ class ReaderScheduler:
         self._is_contended = False
         self._charged_s = 0.0  # The part of `decoding_s` that a rest has made up for.
 
-    def offer(self, reader: ScheduledReader) -> None:
+    def register(self, reader: ScheduledReader) -> None:
         """Schedule a reader soon."""
         if not self._due:
             asyncio.get_running_loop().call_soon(self._run_due_readers)
@@ -74,7 +74,7 @@ class ReaderScheduler:
 
     def _run_retries(self) -> None:
         while self._retrying:
-            self.offer(self._retrying.popitem()[0])
+            self.register(self._retrying.popitem()[0])
 
     def withdraw(self, reader: ScheduledReader) -> None:
         """Unschedule a reader, and prune the counters of deleted streams."""
@@ -97,7 +97,7 @@ class ReaderScheduler:
             for reader, offset in list(self._waiting[number].items()):
                 if stream is None or stream.next_offset > offset:
                     self._stop_waiting(reader)
-                    self.offer(reader)
+                    self.register(reader)
 
     def _list_changed_streams(self, machine: StateMachine) -> list[int]:
         """Return the streams that have waiting readers and new messages.

@@ -26,7 +26,7 @@ from sybline.state_machine.commands import (
     uniform_size_runs,
 )
 from sybline.state_machine.metadata.headers import HeaderRows, join_headers
-from sybline.state_machine.metadata.labels import REMOVED, Label, LabelRows, split_destinations
+from sybline.state_machine.metadata.routing import REMOVED, RoutingMetadata, RoutingMetadataIndex, split_destinations
 from sybline.state_machine.versions import without_trailing_defaults
 from sybline.util.ranges import subranges_in_set
 
@@ -120,13 +120,13 @@ def compact_payload(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | 
     delivery_options: list[DeliveryOptions] = []
     bodies: list[memoryview] = []
     covered = 0  # number of messages in `runs`
-    for number, count, size, offset, label in _split_live_ranges(command, live):
+    for number, count, size, offset, routing in _split_live_ranges(command, live):
         if number > covered:
             runs.append(EnqueueRun(REMOVED, number - covered, 0))
             delivery_options.append(NO_DELIVERY_OPTIONS)
-        key_number = destinations.setdefault((label.routing_key, label.exchange), len(destinations))
+        key_number = destinations.setdefault((routing.routing_key, routing.exchange), len(destinations))
         runs.append(EnqueueRun(key_number, count, size))
-        delivery_options.append(DeliveryOptions(priority=label.priority, group=label.group))
+        delivery_options.append(DeliveryOptions(priority=routing.priority, group=routing.group))
         bodies.append(command.bodies[offset : offset + count * size])
         covered = number + count
     if not runs:
@@ -182,13 +182,15 @@ def _live_headers(rows: HeaderRows, runs: Iterable[EnqueueRun]) -> Iterator[tupl
         number += run.count
 
 
-def _split_live_ranges(command: Enqueue, live: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int, int, int, Label]]:
+def _split_live_ranges(
+    command: Enqueue, live: Iterable[tuple[int, int]]
+) -> Iterator[tuple[int, int, int, int, RoutingMetadata]]:
     """Split the `live` message ranges into parts whose messages have the same body size and routing metadata.
 
     Yield (first message number, count, body size, offset in the bodies, routing metadata) for each part.
     """
     first = offset = 0  # of the current run
-    labels = LabelRows(command)
+    routing_index = RoutingMetadataIndex(command)
     runs = iter(uniform_size_runs(command))
     run = next(runs, None)
     for begin, count in live:
@@ -199,6 +201,6 @@ def _split_live_ranges(command: Enqueue, live: Iterable[tuple[int, int]]) -> Ite
                 run = next(runs, None)
                 continue
             part = min(end, first + run.count) - number
-            if (label := labels.label_of(number, run.size_bytes)) is not None:
-                yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes, label
+            if (routing := routing_index.routing_metadata_of(number, run.size_bytes)) is not None:
+                yield number, part, run.size_bytes, offset + (number - first) * run.size_bytes, routing
             number += part

@@ -115,7 +115,7 @@ class LogRecovery:
         elif not self.exchange.reports:  # no peer is recovering either
             self.exchange.retry_unreadable()
             if self._salvage.generations and self._is_ready() and self._core.journal.damage.allows_snapshots:
-                self._core.journal.release_damaged_generations()
+                self._core.journal.schedule_removal_of_damaged_logs()
                 log.info("damaged_files_released")
             if not self._salvage.generations:
                 self.due_s = math.inf

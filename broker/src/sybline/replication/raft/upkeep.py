@@ -56,7 +56,7 @@ class CompactionScheduler:
         self._store: ColdStore = self._core.journal.cold
         self._to_survey: list[ColdFile] = []
         self._survey: _FileScan | None = None
-        self._costly: dict[Path, bool] = {}  # The files of the second lane, and whether they are in its line.
+        self._costly: dict[Path, bool] = {}  # The files that need the slow scan, and whether each is queued for it.
         self._line: deque[ColdFile] = deque()
         self._costly_survey: _FileScan | None = None
         self._is_costly_turn = False
@@ -82,7 +82,7 @@ class CompactionScheduler:
         self.wants_checkpoint = dead_bytes >= limits.DEAD_BYTES_MAX and (is_round_over or self.wants_checkpoint)
 
     def step(self) -> None:
-        """Run the next step of the live-message scan, and the next file job, if they are due."""
+        """Advance the scan for live messages, and start the next cold-file maintenance job, if they are due."""
         now_s = self._core.now_s()
         if now_s >= self._survey_due_s:
             self._advance_scan(now_s)
@@ -201,7 +201,7 @@ class CompactionScheduler:
     # ------------------------------------------------------------------ file work
 
     def _start_next_job(self, now_s: float) -> None:
-        """Start the next file job, if there is one."""
+        """Start the next cold-file maintenance job, such as a deletion or a compaction, if there is one."""
         store = self._store
         work = store.next_maintenance_job(self._core.journal.checkpoint_index, self._state.compact_payload)
         if work is None:

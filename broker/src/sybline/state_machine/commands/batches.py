@@ -9,11 +9,11 @@ from sybline.state_machine.commands.messages import (
     Ack,
     AnnounceConsumers,
     AnnouncePriority,
-    Discard,
     Enqueue,
     EnqueueFrame,
     LeaseMessages,
     Nack,
+    Reject,
     Renew,
     Subscribe,
     Unsubscribe,
@@ -39,7 +39,7 @@ ConsumerCommand: TypeAlias = (
     | Renew
     | Ack
     | Nack
-    | Discard
+    | Reject
     | CloseSession
     | AnnounceConsumers
     | AnnouncePriority

@@ -14,11 +14,11 @@ from sybline.util.binary import NUMBERS, column_from_bytes
 
 
 class EnqueueRun(Stored, frozen=True):
-    """Consecutive messages of a batch with the same routing key and the same size."""
+    """Consecutive messages of a batch with the same routing key and delivery options. Their sizes may differ."""
 
     key_number: int  # index into Enqueue.routing_keys
     count: int
-    size_bytes: int  # of each body; see `sizes.py`
+    size_bytes: int  # The size of each body, unless `has_mixed_sizes`: then see `EnqueueFrame.sizes`.
 
 
 class DeliveryOptions(Stored, frozen=True):
@@ -76,7 +76,7 @@ class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
     fields_since: ClassVar = {}
 
 
-class EnqueueMoved(EnqueueFrame, frozen=True, tag=150):
+class EnqueueMigrated(EnqueueFrame, frozen=True, tag=150):
     """Publish messages migrated from another broker directly to `queue` (P-10). It is never inside an EnqueueBatch.
 
     The routing keys and exchanges are those of the original publish. Consumers see them, and dead-lettering uses them.
@@ -90,7 +90,7 @@ class EnqueueMoved(EnqueueFrame, frozen=True, tag=150):
         return BY_QUEUE_NAME, self.queue
 
 
-UNBATCHED_PUBLISHES: Final = (EnqueuePart, EnqueueMoved)
+UNBATCHED_PUBLISHES: Final = (EnqueuePart, EnqueueMigrated)
 
 
 def uniform_size_runs(command: Enqueue) -> Iterator[EnqueueRun]:
@@ -209,8 +209,8 @@ class Nack(Command, frozen=True, tag=4):
     fields_since: ClassVar = {"undelivered": 2, "delays_ms": 2}
 
 
-class Discard(Command, frozen=True, tag=5):
-    """Reject: dead-letter the messages at once (N-8)."""
+class Reject(Command, frozen=True, tag=5):
+    """Dead-letter the messages at once, without another attempt (N-8)."""
 
     caller: Caller
     queue: str
@@ -240,7 +240,7 @@ MessageCommand: TypeAlias = (
     Enqueue
     | EnqueueFrame
     | EnqueuePart
-    | EnqueueMoved
+    | EnqueueMigrated
     | LeaseMessages
     | Renew
     | RenewAll
@@ -252,6 +252,6 @@ MessageCommand: TypeAlias = (
     | RenewSubscriptions
     | Ack
     | Nack
-    | Discard
+    | Reject
     | Tick
 )

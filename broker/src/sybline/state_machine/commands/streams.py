@@ -83,7 +83,7 @@ class Replay(StreamCall, frozen=True, tag=164):
     messages: tuple[ReplayedMessage, ...]
 
 
-class HoldStreams(Command, frozen=True, tag=165):
+class SetLowDiskCaps(Command, frozen=True, tag=165):
     """Keep streams from growing because the leader's disk space is low, or let them grow again."""
 
     is_held: bool
@@ -113,7 +113,7 @@ StreamCommand: TypeAlias = (
     | ResetReader
     | DeleteReader
     | Replay
-    | HoldStreams
+    | SetLowDiskCaps
     | TrimStream
     | EndGracePeriods
 )

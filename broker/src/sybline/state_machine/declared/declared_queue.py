@@ -66,7 +66,7 @@ class Declared:
     def with_own_options(self, own: StoredOptions) -> "Declared":
         """Return a copy whose options without policies are `own`. Changed values count as explicitly set."""
         if self.definitions:
-            return Declared.of(self.definition.matching(own.by_name()), self.original)
+            return Declared.of(self.definition.with_effective_options(own.by_name()), self.original)
         config = self.first_config if own.config == self.own.config else self.original_options.config
         features = self.first_features if own.features == self.own.features else self.original_options.features
         return Declared(own, None, self.declaration, config, features)

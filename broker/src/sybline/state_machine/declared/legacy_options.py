@@ -68,7 +68,7 @@ def _infer_definition_cached(
         definition = definition.with_options({"overflow": "skip"})
     unset = {name for name, text in defaults if text == str(values[name]) and not declaration}
     unset |= set() if own.config.retry_limit else {"max_attempts"}  # 0 means not specified (N-4).
-    return definition.with_defaults({name: values[name] for name in unset}).matching(values)
+    return definition.with_defaults({name: values[name] for name in unset}).with_effective_options(values)
 
 
 def write_legacy_declaration(definition: QueueDefinition) -> bytes:

@@ -77,7 +77,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
     @property
     def options_from_arguments(self) -> Options:
         """Translate the arguments to options."""
-        options = translate(self.arguments, self.type)
+        options = arguments_to_options(self.arguments, self.type)
         return {**options, **read_flow_keys(self.decoded_arguments, "x-")} if self.has_flow_arguments else options
 
     @property
@@ -110,7 +110,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         ]
         return structs.replace(self, options=tuple(sorted(kept)), defaults=defaults)
 
-    def matching(self, own: Options) -> "QueueDefinition":
+    def with_effective_options(self, own: Options) -> "QueueDefinition":
         """Return a copy whose options without any policy equal `own`, adding as few explicit options as possible."""
         independent = {name: value for name, value in own.items() if name not in _DEPENDENT}
         dependent = {name: value for name, value in own.items() if name in _DEPENDENT}
@@ -166,7 +166,7 @@ def derive_options_without_policy(definition: QueueDefinition) -> StoredOptions:
 
 
 @lru_cache(maxsize=256)
-def translate(stored: bytes, queue_type: str) -> Options:
+def arguments_to_options(stored: bytes, queue_type: str) -> Options:
     """Translate stored arguments to options.
 
     Raises:

@@ -1,1 +1,1 @@
-"""The encodings of message metadata: headers, labels and sizes."""
+"""The encodings of message metadata: headers, routing and sizes."""

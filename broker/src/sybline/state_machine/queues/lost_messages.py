@@ -27,8 +27,14 @@ from sybline.util.ranges import Range, join_ranges, subranges_not_in_set
 
 
 def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
-    """Return the id ranges of the messages with bodies in this range, excluding a stream's retained messages."""
-    return [(first := queue.moves.message_id_of(key), first + end - key) for key, end in _find_keys(queue, *bodies)]
+    """Return the id ranges of the queued messages whose bodies are at the log positions `bodies`.
+
+    For a stream's history, use `stream_offsets_in_log_range`.
+    """
+    return [
+        (first := queue.moves.message_id_of(key), first + end - key)
+        for key, end in _queue_keys_in_log_range(queue, *bodies)
+    ]
 
 
 def stream_offsets_in_log_range(history: StreamHistory, bodies: Range) -> list[Range]:
@@ -42,7 +48,7 @@ def stream_offsets_in_log_range(history: StreamHistory, bodies: Range) -> list[R
     return found
 
 
-def _find_keys(queue: Queue, start: int, end: int) -> Iterator[Range]:
+def _queue_keys_in_log_range(queue: Queue, start: int, end: int) -> Iterator[Range]:
     for span in queue.ranges(start, end):
         if not queue.moves.is_moved(span.key):
             yield max(span.key, start), min(span.end, end)
@@ -60,7 +66,10 @@ def decide_discard_lost(state: State, _meta: Meta, command: DiscardLost) -> Deci
 
 def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
     keys = (
-        key for bodies in join_ranges(command.bodies) for found in _find_keys(queue, *bodies) for key in range(*found)
+        key
+        for bodies in join_ranges(command.bodies)
+        for found in _queue_keys_in_log_range(queue, *bodies)
+        for key in range(*found)
     )
     # One at a time, because a message that leaves its group changes the state of the next one.
     batch = list(islice(keys, limits.MOVES_PER_COMMAND_MAX))
@@ -72,10 +81,13 @@ def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
         queue.parked.wake(ROUTES)
         dead_letters.register_dead_letter_waits(state, queue)
         dead_letters.on_space_freed(state, queue)
-    return Moved(len(batch) + (0 if queue.history is None else _discard_retained(state, queue, queue.history, command)))
+    return Moved(
+        len(batch)
+        + (0 if queue.history is None else _discard_lost_stream_messages(state, queue, queue.history, command))
+    )
 
 
-def _discard_retained(state: State, stream: Queue, history: StreamHistory, command: DiscardLost) -> int:
+def _discard_lost_stream_messages(state: State, stream: Queue, history: StreamHistory, command: DiscardLost) -> int:
     stream.mark_dirty()
     messages = 0
     if command.retained and (joined := join_ranges((*history.discarded, *command.bodies))) != history.discarded:

@@ -11,12 +11,12 @@ from sybline.state_machine.commands import (
     Caller,
     DeleteReader,
     EndGracePeriods,
-    HoldStreams,
     OpenReader,
     ReleaseReader,
     Replay,
     ReplayedMessage,
     ResetReader,
+    SetLowDiskCaps,
     StoreOffset,
     StreamCall,
     TrimStream,
@@ -252,7 +252,7 @@ def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decisio
 
 
 def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods) -> Decision:
-    """Handle EndGracePeriods, which applies the lowered retention of the listed streams to their older messages."""
+    """Handle EndGracePeriods: end the delay that protects messages after a stream's retention limit was reduced."""
     streams = [
         each
         for each in map(state.streams.get, command.numbers)
@@ -278,8 +278,8 @@ def streams_needing_low_disk_cap_change(state: State, *, is_held: bool) -> list[
     return [each for each in state.streams.values() if each.is_capped_by_low_disk]
 
 
-def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
-    """Handle HoldStreams, which caps growing streams at their current size on low disk space, or lifts the caps."""
+def decide_set_low_disk_caps(state: State, meta: Meta, command: SetLowDiskCaps) -> Decision:
+    """Handle SetLowDiskCaps, which caps growing streams at their current size on low disk space, or lifts the caps."""
     streams = streams_needing_low_disk_cap_change(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
 
     def change() -> AnyReply:

@@ -14,7 +14,7 @@ from sybline.state_machine.commands import (
     DeliveryOptions,
     Enqueue,
     EnqueueFrame,
-    EnqueueMoved,
+    EnqueueMigrated,
     EnqueueRun,
 )
 from sybline.state_machine.meta import Meta
@@ -200,7 +200,7 @@ def store_messages_in_target_queues(
     if parts and parts[0].due_ms and not first and _try_store_delayed_fast_path(state, destinations, parts, position):
         return []
     keys = destinations.command.routing_keys
-    is_moved = type(destinations.command) is EnqueueMoved  # They can wait at their source, so they push out nothing.
+    is_moved = type(destinations.command) is EnqueueMigrated  # They can wait at their source, so they push out nothing.
     stored: dict[int, int] = {}  # By key number.
     routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key.
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.

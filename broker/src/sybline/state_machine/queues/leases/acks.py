@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
+from sybline.state_machine.commands import Ack, Nack, PositionRange, Reject
 from sybline.state_machine.dedup.retries import Outcome, outcome_key_prefix
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.actions import Action
@@ -227,8 +227,8 @@ def _decide_requeue_undelivered(state: State, command: Nack) -> Decision:
     return change
 
 
-def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
-    """Handle Discard, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
+def decide_reject(state: State, meta: Meta, command: Reject) -> Decision:
+    """Handle Reject, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
     queue = _find_queue(state, command, Action.BATCH_ACK)
     if isinstance(queue, Rejected):
         return queue
@@ -239,7 +239,7 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
     return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 
 
-def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> Queue | Rejected:
+def _find_queue(state: State, command: Ack | Nack | Reject, action: Action) -> Queue | Rejected:
     """Return the command's queue after checking permissions and validating the command."""
     queue = find_consumed_queue(state, command.caller, command.queue, action)
     if not isinstance(queue, Rejected):
@@ -247,7 +247,7 @@ def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> 
     return queue
 
 
-def _classify(state: State, queue: Queue, command: Ack | Nack | Discard, outcome: Outcome) -> _AckClassifier:
+def _classify(state: State, queue: Queue, command: Ack | Nack | Reject, outcome: Outcome) -> _AckClassifier:
     classification = _AckClassifier(state, queue, command.caller.consumer, outcome)
     for item in command.ranges:
         for key_range in queue.moves.ranges_for_positions(item.position, item.count):

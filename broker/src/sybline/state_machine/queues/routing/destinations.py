@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from sybline import limits
-from sybline.state_machine.commands import Enqueue, EnqueueFrame, EnqueueMoved
+from sybline.state_machine.commands import Enqueue, EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -20,7 +20,7 @@ class Destinations(NamedTuple):
     def of(self, number: int) -> tuple[str, str, bytes]:
         """Return (exchange, routing key, headers) for an index into the publish's routing keys."""
         stored = self.headers.get(number, b"")
-        if stored and type(self.command) is EnqueueMoved:  # CC has made its copies at the source (P-10).
+        if stored and type(self.command) is EnqueueMigrated:  # CC has made its copies at the source (P-10).
             stored = b""
         return *self.command.destination(number), stored
 

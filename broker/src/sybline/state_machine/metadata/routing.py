@@ -1,6 +1,6 @@
-"""Labels, the publish metadata that consumers receive: destination, priority and group.
+"""The routing metadata that consumers receive: destination, priority and group.
 
-Like headers, labels stay in the log entry beside the bodies. Compaction keeps those of every live message.
+Like headers, it stays in the log entry beside the bodies. Compaction keeps it for every live message.
 """
 
 from bisect import bisect_right
@@ -17,7 +17,7 @@ from sybline.util.binary import NUMBERS, column_from_bytes
 REMOVED: Final = -1
 
 
-class Label(Struct, frozen=True, gc=False):
+class RoutingMetadata(Struct, frozen=True, gc=False):
     """The destination, priority and group of a message, as published."""
 
     routing_key: str
@@ -32,20 +32,20 @@ def exchanges_of(command: Enqueue) -> tuple[str, ...]:
 
 
 def delivery_options_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
-    """Return the delivery options for each item of `command.runs`."""
+    """Return the delivery options of each run (consecutive messages with one routing key) of a publish."""
     return (isinstance(command, EnqueueFrame) and command.delivery_options) or (NO_DELIVERY_OPTIONS,) * len(
         command.runs
     )
 
 
-class LabelRows:
-    """The labels of one log entry, indexed by message."""
+class RoutingMetadataIndex:
+    """The routing metadata of one log entry, indexed by message."""
 
-    __slots__ = ("_labels", "firsts", "has_empty", "only", "text_bytes")
+    __slots__ = ("_rows", "firsts", "has_empty", "only", "text_bytes")
 
     def __init__(self, command: Enqueue) -> None:
-        self.firsts: list[int] = []  # The number of the first message of each label.
-        self._labels: list[Label | None] = []
+        self.firsts: list[int] = []  # The number of the first message of each row.
+        self._rows: list[RoutingMetadata | None] = []
         keys, exchanges = command.routing_keys, exchanges_of(command)
         if BY_QUEUE_NAME in exchanges:  # Consumers know it as the default exchange.
             exchanges = tuple(["" if each == BY_QUEUE_NAME else each for each in exchanges])
@@ -64,29 +64,32 @@ class LabelRows:
             )
             if not is_same and (key != REMOVED or self.has_empty):
                 last_key, last_options = key, delivery_options
-                label = (
+                row = (
                     None
                     if key == REMOVED
-                    else Label(keys[key], exchanges[key], delivery_options.priority, delivery_options.group)
+                    else RoutingMetadata(keys[key], exchanges[key], delivery_options.priority, delivery_options.group)
                 )
                 self.firsts.append(number)
-                self._labels.append(label)
+                self._rows.append(row)
                 self.text_bytes += len(delivery_options.group)
             number += run.count
-        self.only = self._labels[0] if len(self._labels) == 1 else None  # If it is set, all messages have this label.
+        self.only = self._rows[0] if len(self._rows) == 1 else None  # If it is set, it applies to all messages.
 
     def __len__(self) -> int:
-        return len(self._labels)
+        return len(self._rows)
 
-    def label_of(self, number: int, size_bytes: int) -> Label | None:
-        """Return the label of the message at index `number` in the entry, or None if compaction removed the message."""
+    def routing_metadata_of(self, number: int, size_bytes: int) -> RoutingMetadata | None:
+        """Return the metadata of the message at index `number` in the entry, or None if compaction removed it."""
         if not (size_bytes or self.has_empty):
             return None
-        return self._labels[bisect_right(self.firsts, number) - 1]
+        return self._rows[bisect_right(self.firsts, number) - 1]
 
 
 def split_destinations(destinations: Iterable[tuple[str, str]]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Convert (routing key, exchange) pairs to the fields `routing_keys` and `exchanges` of a frame."""
+    """Split (routing key, exchange) pairs into the parallel tuples of an `EnqueueFrame`.
+
+    The tuple of exchanges is empty if all are the default exchange.
+    """
     pairs = list(destinations)
     exchanges = tuple([exchange for _, exchange in pairs])
     return tuple([key for key, _ in pairs]), exchanges if any(exchanges) else ()
