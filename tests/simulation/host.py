@@ -24,8 +24,10 @@ from sybline.replication.interface import Membership, ReplicatedState
 from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.divergence import Diverged
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
 from sybline.replication.raft.node import CheckpointThresholds
+from sybline.replication.raft.peer_features import PeerFeatures
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.checkpoints.checkpoint_store import LoadState
@@ -58,7 +60,7 @@ def _is_damage_before_apply(error: Exception) -> bool:
     """Return whether a member has stopped at a damaged entry that it has not applied. Its next start recovers."""
     cause = error.__cause__ if isinstance(error.__cause__, CorruptData) else error
     places = {each.name for each in traceback.extract_tb(cause.__traceback__)}
-    return bool(places & ({"_stop_if_deadlocked"} if cause is error else {"_apply_committed", "_send_entries"}))
+    return bool(places & ({"_stop_if_deadlocked"} if cause is error else {"apply_committed", "_send_entries"}))
 
 
 @dataclass(frozen=True)
@@ -223,11 +225,13 @@ class Host:
             sync_thread=work,
             file_thread=work,
             checkpoint=manner.checkpoint,
-            supports_health=lambda _peer: manner.checks_health,
             scrub_interval_s=SCRUB_INTERVAL_S if manner.recovers else limits.SCRUB_INTERVAL_S_DEFAULT,
-            linger_s=manner.linger_s,
+            group_commit=GroupCommit(manner.linger_s, self.clock.monotonic_s),
             awaits_commit=lambda: manner.awaits_commits,
-            supports_incremental=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
+            features=PeerFeatures(
+                health_reports=lambda _peer: manner.checks_health,
+                incremental_snapshots=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
+            ),
             checker=self._checker,
         )
         self.application = application

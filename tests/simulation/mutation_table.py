@@ -5,6 +5,7 @@ from sybline.replication.calls import stop_verdict
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.raft import core, rules
+from sybline.replication.raft.applier import Applier
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.follower import Follower
@@ -233,7 +234,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- demanded snapshots and state digests (ADR-0036)
     Mutation(
         "digests are taken at the same index",
-        off(RaftNode, "call_at_index", "index == self.applied_index", "index <= self.applied_index"),
+        off(Applier, "call_at_index", "index == self._core.applied_index", "index <= self._core.applied_index"),
         ("corrupt-state",),
     ),
     Mutation(
@@ -348,7 +349,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation("a quorum is a majority", off(quorums, "majority_of", "voters // 2 + 1", "max(1, voters // 2)")),
     Mutation(
         "only what is committed is applied",
-        off(RaftNode, "_apply_committed", "min(self.commit_index, self", "min(self.journal.last, self"),
+        off(Applier, "apply_committed", "min(core.commit_index, core", "min(core.journal.last, core"),
     ),
     # --- elections (rules 1, 5 and 6)
     Mutation("one vote a term", off(Elections, "on_request_vote", "and core.voted_for in (None, peer)", "")),

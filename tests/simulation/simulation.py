@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_configuration
 from sybline.membership.configuration import Configuration as Members
 from sybline.replication.calls.machine_state import verify_checkpoint_loads
-from sybline.replication.raft import node
+from sybline.replication.raft import applier
 from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.replication.raft.messages import Message, SnapshotChunk, decode
 from tests.simulation.administrator import Administrator
@@ -339,7 +339,7 @@ def small_bounds(bounds: dict[str, float]) -> Iterator[None]:
     """Make bounds of the product small enough that a short run meets them."""
     with ExitStack() as stack:
         for name, value in bounds.items():
-            owner = next(module for module in (limits, node) if hasattr(module, name))
+            owner = next(module for module in (limits, applier) if hasattr(module, name))
             stack.enter_context(mock.patch.object(owner, name, value))
         yield
 

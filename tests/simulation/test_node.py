@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sybline import limits
-from sybline.replication.raft.node import APPLY_S_PER_TICK
+from sybline.replication.raft.applier import APPLY_S_PER_TICK
 from tests.simulation.disk import UNLIMITED
 from tests.simulation.stage import Stage
 from tests.simulation.tags import TAG
@@ -76,7 +76,7 @@ def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> N
     stage.exchange(1, 2)
     stage.exchange(1, 3)
     node = stage.nodes[1]
-    apply, turn, turns = node.state.apply, node._apply_committed, []
+    apply, turn, turns = node.state.apply, node.applier.apply_committed, []
 
     def slow(index: int, term: int, payload: bytes) -> None:
         stage.clock.jumped_s += APPLY_S_PER_TICK / 2
@@ -87,7 +87,7 @@ def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> N
         turn()
         turns.append(node.applied_index - before)
 
-    node.state.apply, node._apply_committed = slow, counted
+    node.state.apply, node.applier.apply_committed = slow, counted
     stage.propose(1, 6)
     stage.exchange(1, 2)
     stage.exchange(1, 3)

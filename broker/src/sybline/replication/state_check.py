@@ -129,7 +129,7 @@ class StateCheck:
 
     def _schedule_digest(self, request: DigestRequest) -> None:
         self._newest = request.term, request.number
-        self._node.call_at_index(request.index, lambda: self._broadcast_digest(request))
+        self._node.applier.call_at_index(request.index, lambda: self._broadcast_digest(request))
 
     def _broadcast_digest(self, request: DigestRequest) -> None:
         node = self._node

@@ -45,7 +45,7 @@ def test_later_entries_wait_for_a_large_entry_and_leadership_is_kept(cluster: St
 def test_partly_applied_state_is_neither_checkpointed_nor_compared_between_members(cluster: SteppedCluster) -> None:
     member = cluster.followers[0]
     index, saved = member.node.applied_index, member.journal.checkpoint_index
-    member.node.call_at_index(index, lambda: pytest.fail("the state is not that of this index"))
+    member.node.applier.call_at_index(index, lambda: pytest.fail("the state is not that of this index"))
     member.node.checkpointing.request(index)
     cluster.until(lambda: member.journal.checkpoint_index > saved)
     assert member.journal.checkpoint_index == index + 1

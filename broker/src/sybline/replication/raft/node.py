@@ -1,23 +1,22 @@
 """A Raft node, built on pysyncobj with its unsafe parts replaced (ADR-0001), and driven by ticks and messages.
 
-`RaftNode` assembles the parts. It owns the order of work in a tick, proposals, and applying. A node belongs to the
+`RaftNode` assembles the parts, passes messages to them, and orders their work in a tick. A node belongs to the
 event loop's thread. A broken invariant or a storage error is a `FailStop`.
 """
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from random import Random
 
 import structlog
-from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
 from sybline.clock import Clock
 from sybline.membership.configuration import MemberChange
 from sybline.membership.problems import HealthProblem
 from sybline.replication.interface import ReplicatedState
+from sybline.replication.raft.applier import Applier
 from sybline.replication.raft.checkpointing import Checkpointing, CheckpointThresholds
 from sybline.replication.raft.core import STORAGE_ERRORS, NodeListener, RaftCore, storage_failure
 from sybline.replication.raft.elections import Elections
@@ -37,7 +36,6 @@ from sybline.replication.raft.messages import (
     LogReport,
     PreVote,
     PreVoteReply,
-    ProposalRejection,
     RaftMessage,
     RepairReply,
     RepairRequest,
@@ -49,37 +47,24 @@ from sybline.replication.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from sybline.replication.raft.quirks import FOLLOWER, LEADER, NOT_LEADER, QUEUE_FULL, ROLE_NAMES
+from sybline.replication.raft.notifier import ChangeNotifier
+from sybline.replication.raft.peer_features import PeerFeatures
+from sybline.replication.raft.progress import PeerProgress
+from sybline.replication.raft.proposal_queue import ProposalQueue
+from sybline.replication.raft.quirks import FOLLOWER, LEADER, ROLE_NAMES
 from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.replication.raft.timing import Timing
 from sybline.replication.raft.upkeep import CompactionScheduler
-from sybline.storage.journal import COMMAND, Entry, Journal
-from sybline.storage.log.records import ChecksummedEntry
+from sybline.storage.journal import Journal
 from sybline.storage.threads import Worker
 
 log = structlog.get_logger(__name__)
 
-# A tick yields to the event loop after this much applying, so that a long replay does not stop heartbeats.
-APPLY_ENTRIES_PER_TICK = 2_000
-APPLY_BYTES_PER_TICK = 4 * limits.MIB
-APPLY_S_PER_TICK = 0.05
-
-
-@dataclass(frozen=True, slots=True)
-class PeerProgress:
-    """The leader's view of one follower."""
-
-    member: int
-    match_index: int
-    heard_age_s: float
-    snapshot_sent_bytes: int
-    snapshot_bytes: int  # 0 if no snapshot is being sent to it
-
 
 class RaftNode(RaftCore):
-    """A Raft member: runs ticks, handles messages, applies committed entries."""
+    """A Raft member: runs ticks and dispatches messages."""
 
     def __init__(  # noqa: PLR0913 - everything that surrounds a node
         self,
@@ -96,32 +81,20 @@ class RaftNode(RaftCore):
         file_thread: Worker | None = None,
         checkpoint: CheckpointThresholds | None = None,
         write_sent: Callable[[], None] = lambda: None,
-        linger_s: float = 0.0,
-        work_s: Callable[[], float] | None = None,
-        cpu_s: Callable[[], float] = lambda: 0.0,
+        group_commit: GroupCommit | None = None,
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
-        supports_health: Callable[[int], bool] = lambda _peer: False,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
         scrub_interval_s: float = limits.SCRUB_INTERVAL_S_DEFAULT,
-        supports_repairs: Callable[[int], bool] = lambda _peer: True,
-        supports_incremental: Callable[[int], bool] = lambda _peer: True,
-        supports_recovery: Callable[[int], bool] = lambda _peer: True,
-        supports_demands: Callable[[int], bool] = lambda _peer: True,
+        features: PeerFeatures | None = None,
     ) -> None:
         """Restore the state from the journal's checkpoint. Later entries are applied once known to be committed.
 
-        - `linger_s`: The longest linger time of `GroupCommit`.
-        - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
-        - `cpu_s`: Returns the event loop's CPU time.
+        - `group_commit`: Decides how long proposals linger. If None, they do not.
         - `before_append`: Called just before the queued proposals are appended (`Engine._flush_command_sources`).
           Commands that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
-        - `supports_health`: Returns whether a connected peer exchanges health reports.
         - `window_bytes`: The most bytes in flight to one follower.
-        - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
-        - `supports_recovery`: Returns whether a connected peer can read a `LogReport`.
-        - `supports_demands`: Returns whether a connected peer can read a `FullSnapshotRequest`.
         """
         super().__init__(
             member=member,
@@ -136,48 +109,59 @@ class RaftNode(RaftCore):
         )
         self.state = state
         self._listener = listener
-        self._before_append = before_append
-        self.replicator = Replicator(self, window_bytes, supports_incremental)
+        features = features or PeerFeatures()
+        self.replicator = Replicator(self, window_bytes, features.incremental_snapshots)
         self.leadership = Leadership(self, self.replicator)
         self.elections = Elections(self, self.leadership)
         self.follower = Follower(self, self.elections, state, awaits_commit)
-        self.health = MemberHealth(self, self.elections, self.leadership, supports_health)
-        self.health.add_check(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
-        self.health.add_check(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
+        self.recovery = LogRecovery(
+            self, self.elections, supports_reports=features.log_reports, is_ready=lambda: self.ready
+        )
+        self.health = self._build_health(features)
         self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
-        self.upkeep = CompactionScheduler(self, state)
+        self._build_maintenance(checkpoint or CheckpointThresholds(), features, scrub_interval_s)
+        self.applier = Applier(self, state, self.checkpointing, listener)
+        self._notifier = ChangeNotifier(self, self.elections, self.leadership, self.replicator, self.recovery, listener)
+        self.group_commit = group_commit or GroupCommit(0.0, self.now_s)
+        self._proposals = ProposalQueue(self, self.leadership, self.group_commit, before_append)
+        # These are aliases, because a delegating method would add a call to every proposal.
+        self.propose = self._proposals.propose
+        self.count_proposal_for_group_commit = self._proposals.count_proposal_for_group_commit
+        self._restore_checkpoint()
+
+    def _build_health(self, features: PeerFeatures) -> MemberHealth:
+        health = MemberHealth(self, self.elections, self.leadership, features.health_reports)
+        health.add_check(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
+        health.add_check(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
+        health.add_check(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
+        return health
+
+    def _build_maintenance(
+        self, thresholds: CheckpointThresholds, features: PeerFeatures, scrub_interval_s: float
+    ) -> None:
+        """Build the parts that compact, checkpoint, replace and repair this member's files."""
+        self.upkeep = CompactionScheduler(self, self.state)
         self.checkpointing = Checkpointing(
             self,
             replicator=self.replicator,
             upkeep=self.upkeep,
-            state=state,
-            listener=listener,
-            distance=checkpoint or CheckpointThresholds(),
+            state=self.state,
+            listener=self._listener,
+            distance=thresholds,
         )
         self._demands = FullSnapshotRequests(
-            self, self.replicator, self.leadership, self.checkpointing, supports_demands
+            self, self.replicator, self.leadership, self.checkpointing, features.full_snapshot_requests
         )
         self.repairs = Repairs(
-            self, state, self.checkpointing, supports_repairs=supports_repairs, scrub_interval_s=scrub_interval_s
+            self, self.state, self.checkpointing, supports_repairs=features.repairs, scrub_interval_s=scrub_interval_s
         )
-        self.recovery = LogRecovery(
-            self,
-            self.elections,
-            supports_reports=supports_recovery,
-            is_ready=lambda: self.ready,
-        )
-        self.health.add_check(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
-        self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
-        self._watched_index = 0
-        self._on_watched_index: Callable[[], None] = lambda: None
-        self._notified_leader: tuple[int | None, int] = (None, 0)
-        self._notified_membership: tuple[object, ...] = ()
-        self._steady: tuple[int, int | None, int] | None = None  # see `_is_leader_and_membership_stable`
-        saved = journal.load_checkpoint()
+
+    def _restore_checkpoint(self) -> None:
+        saved = self.journal.load_checkpoint()
         if saved is not None:
-            state.restore(saved)
+            self.state.restore(saved)
             saved.close()
-        self.mark_applied_up_to(journal.checkpoint_index)
+        self.mark_applied_up_to(self.journal.checkpoint_index)
 
     # --- driving ---
     def tick(self) -> float:
@@ -209,16 +193,12 @@ class RaftNode(RaftCore):
         is_commit = self.commit_index != commit
         if type(message) is AppendReply and self.role_number == LEADER:
             # Once a commit is applied, the rest can wait for a tick that is planned anyway.
-            is_routine = not is_commit or (is_tick_planned and self._is_leader_and_membership_stable())
+            is_routine = not is_commit or (is_tick_planned and self._notifier.is_stable())
         elif type(message) is Append and message.entries:
-            is_routine = not is_commit and self._is_leader_and_membership_stable()
+            is_routine = not is_commit and self._notifier.is_stable()
         else:
             return True
         return not is_routine or self.has_work()
-
-    def _is_leader_and_membership_stable(self) -> bool:
-        """Return whether `NodeListener` knows the current leader and configuration, and no change is pending."""
-        return self._steady == (self.term, self.leader, self.configurations.index)
 
     def has_work(self) -> bool:
         """Return whether a tick would do anything now. Many syncs and responses need no tick."""
@@ -255,17 +235,17 @@ class RaftNode(RaftCore):
         if self.role_number == LEADER:
             # Commit first: the next entries then carry the new commit index, and a commit ends lingering.
             self.leadership.advance_commit_index()
-        self._append_proposals(now_s)
+        self._proposals.append_batch(now_s)
         if self.role_number == LEADER:
             self.replicator.replicate(now_s)
         durable = self.journal.durable
         self.flush()
         if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance_commit_index():
             self.replicator.replicate(now_s)
-        if not (is_steady := self._is_leader_and_membership_stable()):
+        if not (is_steady := self._notifier.is_stable()):
             self._handle_committed_changes()
         if self.applied_index < self.commit_index:
-            self._apply_committed()
+            self.applier.apply_committed()
         self.leadership.serve_reads()
         if now_s >= self._demands.due_s:
             self._demands.step(now_s)
@@ -276,7 +256,7 @@ class RaftNode(RaftCore):
                     self.repairs.step(now_s)
                 self.upkeep.step()
         if not is_steady:
-            self._notify_listener()
+            self._notifier.notify()
 
     def _check_leadership(self, now_s: float) -> None:
         """Step down if no majority responds, and abort a leadership transfer that has timed out."""
@@ -360,125 +340,16 @@ class RaftNode(RaftCore):
         if self.replicator.has_work():
             self.replicator.replicate(now_s)  # callers at followers wait, too
             self._write_sent()
-        self._apply_committed()
+        self.applier.apply_committed()
 
     def _install_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Install a verified snapshot, and continue from it."""
         if self.follower.finish_snapshot_install(snapshot):
-            self._steady = None
+            self._notifier.invalidate()
             self.checkpointing.reset()
             self.upkeep.reset()
             self._listener.installed()
         self.run_tick()
-
-    # --- proposals ---
-    def propose(self, payload: bytes, rejected: Callable[[ProposalRejection], None]) -> None:
-        """Append a command with the next tick; `rejected` is called if, and only if, it is definitely not appended.
-
-        A leader that has lost contact with its quorum rejects proposals even before it steps down, because their
-        outcome would be unknown. Proposals are also rejected until the cluster has its UID, because until then a member
-        with a wiped disk cannot be told from a new member (ADR-0005).
-        """
-        leadership, journal = self.leadership, self.journal
-        if not (leadership.quorum_confirmed and journal.cluster_uid) or leadership.is_transferring:
-            rejected(ProposalRejection.NOT_LEADING)
-        elif not journal.has_room:
-            rejected(ProposalRejection.DISK_FULL)
-        elif journal.pending_bytes >= limits.UNSYNCED_BYTES_MAX:
-            rejected(ProposalRejection.TOO_MANY)
-        else:
-            self.count_proposal_for_group_commit()
-            self.queue_command(payload, lambda _result, error: rejected(_rejection_reason(error)))
-
-    def count_proposal_for_group_commit(self, *, is_urgent: bool = False) -> None:
-        """Notify group commit of a proposal that is queued, or that `before_append` will queue at the flush."""
-        self.group_commit.on_proposal(in_flight=self.journal.last - self.commit_index, is_urgent=is_urgent)
-
-    @property
-    def is_lingering(self) -> bool:
-        """Return whether proposals are lingering for group commit. If not, the caller must tick after proposing."""
-        return self.group_commit.is_lingering
-
-    def _append_proposals(self, now_s: float) -> None:
-        """Append the queued proposals as one batch, unless group commit is waiting for more.
-
-        They are rejected if this member is not the leader, or is transferring leadership.
-        """
-        may_append = self.role_number == LEADER and not self.leadership.is_transferring
-        in_flight = self.journal.last - self.commit_index
-        if may_append and self.group_commit.waiting and self.group_commit.should_linger(now_s, in_flight=in_flight):
-            return
-        expected = self.group_commit.waiting  # counts callers, not the batches that `before_append` makes of them
-        if may_append:
-            self._before_append()
-        if not self.group_commit.waiting:
-            return
-        self.group_commit.clear_pending()
-        entries: list[Entry] = []
-        first, term = self.journal.last + 1, self.term
-        for payload, rejected in self.take_commands():
-            if may_append:
-                entries.append(ChecksummedEntry(first + len(entries), term, COMMAND, payload, crc32(payload)))
-            else:
-                rejected(None, NOT_LEADER)
-        if entries:
-            self.append(entries)
-            self.group_commit.on_flush(expected, now_s, in_flight=in_flight)
-
-    # --- applying ---
-    def _apply_committed(self) -> None:
-        """Apply committed entries, up to the limits for one tick."""
-        last = min(self.commit_index, self.applied_index + APPLY_ENTRIES_PER_TICK)
-        if self.applied_index >= last:
-            return
-        applied_bytes, took_s, began_s = 0, 0.0, self.now_s()
-        for index in range(self.applied_index + 1, last + 1):
-            entry = self.journal.entry(index)
-            self.set_applied(index)  # first: an entry is never applied twice
-            if entry.kind == COMMAND:
-                applied_bytes += len(entry.payload)
-                self.state.apply_slice(index, entry.term, entry.payload)
-                if self.state.is_mid_entry:  # The next tick continues it.
-                    self.set_applied(index - 1)
-                    applied_bytes, took_s = applied_bytes - len(entry.payload), self.now_s() - began_s
-                    break
-            if index == self._watched_index:
-                self._on_watched_index()
-            took_s = self.now_s() - began_s
-            if applied_bytes >= APPLY_BYTES_PER_TICK or took_s >= APPLY_S_PER_TICK:
-                break
-        self.checkpointing.on_applied(applied_bytes, took_s)
-        self._listener.applied(self.applied_index)
-
-    def call_at_index(self, index: int, call: Callable[[], None]) -> None:
-        """Run `call` when the applied index reaches `index`, replacing any earlier callback.
-
-        The callback never runs if later entries are already applied.
-        """
-        self._watched_index, self._on_watched_index = index, call
-        if index == self.applied_index and not self.state.is_mid_entry:
-            call()
-
-    # --- listener notifications ---
-    def _notify_listener(self) -> None:
-        """Notify the listener if the leader that accepts proposals, or the membership, has changed."""
-        leader = None if self.leader == self.member and not self.is_ready_leader else self.leader
-        if (leader, self.term) != self._notified_leader:
-            self._notified_leader = leader, self.term
-            self._listener.leader_changed(leader, self.term)
-        pending = (
-            not self.is_configuration_committed,
-            self.removed_members_to_notify,
-            self.is_removed,
-            self.recovery.is_recovering,
-        )
-        if (membership := (self.configuration_index, *pending)) != self._notified_membership:
-            self._notified_membership = membership
-            self.recovery.save_peers()
-            self._listener.membership_changed()
-        is_formed = self.journal.cluster_uid and self.configuration.cluster_uid
-        is_steady = is_formed and leader is not None and not any(pending)
-        self._steady = (self.term, leader, self.configuration_index) if is_steady else None
 
     # --- for the members' callers: reads, changes, leadership ---
     def read_index(self, done: ReadDone) -> None:
@@ -516,7 +387,7 @@ class RaftNode(RaftCore):
     def on_reported_removed(self) -> None:
         """Record a peer's report that this member was removed."""
         self.elections.on_reported_removed()
-        self._steady = None
+        self._notifier.invalidate()
 
     # --- view ---
     @property
@@ -573,6 +444,11 @@ class RaftNode(RaftCore):
         """Return whether the last attempt to receive entries or a snapshot failed for lack of disk space."""
         return self.follower.is_out_of_disk_space
 
+    @property
+    def is_lingering(self) -> bool:
+        """Return whether proposals are lingering for group commit. If not, the caller must tick after proposing."""
+        return self.group_commit.is_lingering
+
     def peers(self) -> tuple[PeerProgress, ...]:
         """Return the leader's view of its followers; empty on a follower."""
         now_s = self.now_s()
@@ -580,8 +456,3 @@ class RaftNode(RaftCore):
             PeerProgress(peer, p.match, p.heard_age_s(now_s), p.snapshot_sent_bytes, p.snapshot_bytes)
             for peer, p in self.replicator.progress.items()
         )
-
-
-def _rejection_reason(error: int) -> ProposalRejection:
-    """Convert an error of pysyncobj's proposal queue to a rejection reason."""
-    return ProposalRejection.TOO_MANY if error == QUEUE_FULL else ProposalRejection.NOT_LEADING

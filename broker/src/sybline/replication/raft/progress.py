@@ -2,6 +2,7 @@
 
 import math
 from collections import deque
+from dataclasses import dataclass
 from enum import Enum
 
 import structlog
@@ -18,6 +19,17 @@ class Mode(Enum):
     PROBE = "probe"  # one message in flight, and only its response counts
     REPLICATE = "replicate"  # a window of messages in flight
     INSTALL = "install"  # a snapshot; without a transfer, the leader is asking for its base
+
+
+@dataclass(frozen=True, slots=True)
+class PeerProgress:
+    """The leader's view of one follower."""
+
+    member: int
+    match_index: int
+    heard_age_s: float
+    snapshot_sent_bytes: int
+    snapshot_bytes: int  # 0 if no snapshot is being sent to it
 
 
 class Progress:
