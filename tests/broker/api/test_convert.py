@@ -23,7 +23,7 @@ from sybline.api.convert import (
 from sybline.replication.calls.codec import encode_request
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueRun, PositionRange
-from sybline.state_machine.queues.leases.leasing import encoded_bytes
+from sybline.state_machine.queues.leases.response_capacity import encoded_bytes
 from sybline.v1 import mq_pb2
 
 IDS = MessageIds("cluster")

@@ -22,7 +22,7 @@ from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import lost_messages
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
-from sybline.state_machine.queues.leases import acks, leasing, subscriptions
+from sybline.state_machine.queues.leases import acks, renewal, subscriptions
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.routing import exchange_admin
@@ -116,9 +116,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.LeaseMessages: lease_sessions.decide_lease,
     commands.Renew: lease_sessions.decide_renew,
     commands.ResumeConsumer: lease_sessions.decide_resume,
-    commands.RenewAll: leasing.decide_renew_all,
-    commands.AnnounceConsumers: leasing.decide_announce_consumers,
-    commands.AnnouncePriority: leasing.decide_announce_consumers,
+    commands.RenewAll: renewal.decide_renew_all,
+    commands.AnnounceConsumers: subscriptions.decide_announce_consumers,
+    commands.AnnouncePriority: subscriptions.decide_announce_consumers,
     commands.Subscribe: subscriptions.decide_subscribe,
     commands.Unsubscribe: subscriptions.decide_unsubscribe,
     commands.RenewSubscriptions: subscriptions.decide_renew_subscriptions,

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.queues.leases.leasing import encoded_bytes
+from sybline.state_machine.queues.leases.response_capacity import encoded_bytes
 from tests.support.replicas import Replicas, batch
 
 SMALL, LARGE = b"s" * 100, b"L" * 2_000

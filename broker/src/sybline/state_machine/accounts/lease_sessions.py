@@ -16,7 +16,7 @@ from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeC
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
-from sybline.state_machine.queues.leases import acks, leasing
+from sybline.state_machine.queues.leases import acks, leasing, renewal
 from sybline.state_machine.replies import AnyReply, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
@@ -97,7 +97,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
     """Handle a lease renewal. For an external session, also postpone the expiry of its row in the session table."""
-    return _with_external_session_tracked(state, command, leasing.decide_renew(state, meta, command))
+    return _with_external_session_tracked(state, command, renewal.decide_renew(state, meta, command))
 
 
 def _with_external_session_tracked(state: State, command: LeaseMessages | Renew, decided: Decision) -> Decision:

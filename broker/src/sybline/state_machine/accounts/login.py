@@ -21,7 +21,7 @@ from sybline.state_machine.permissions.access import authenticate, authorise, de
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.queues import deletion
-from sybline.state_machine.queues.leases import leasing, subscriptions
+from sybline.state_machine.queues.leases import lease_expiry, subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
@@ -300,7 +300,7 @@ def _clean_up_session(state: State, session: Session, budget: int, *, counted: b
     )
     for number in sorted(owned)[:most]:
         deletion.try_delete_temporary(state, owned[number])
-    used = leasing.release_leases(state, session.consumer, counted=counted, budget=budget)
+    used = lease_expiry.release_leases(state, session.consumer, counted=counted, budget=budget)
     if session.consumer in state.connection_queues:  # The next tick goes on, after the other sessions that are due.
         state.sessions.schedule_expiry_check(session, state.now_ms + 1)
     elif session.consumer not in state.holders:

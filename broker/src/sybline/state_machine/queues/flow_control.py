@@ -1,6 +1,6 @@
 """Applies a queue's flow-control options, such as rate and unacked limits (F-14 to F-18).
 
-`leasing.py` enforces them.
+`leasing.py` and `round_robin.py` enforce them.
 
 These functions mutate the state while a command is applied, and cannot fail.
 """

@@ -21,7 +21,7 @@ from sybline.state_machine.queues import live_bodies, options, peeking
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes, redrive, wait_lists
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.enqueue import publishing
-from sybline.state_machine.queues.leases import leasing, subscriptions
+from sybline.state_machine.queues.leases import renewal, subscriptions
 from sybline.state_machine.queues.leases.upcoming import predict_next_deliveries
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.peeking import PeekedMessage
@@ -427,7 +427,7 @@ class StateReads:
 
     def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
         """Yield each consumer of a broker process that has unacked messages, with its number of message ranges."""
-        for session, _, holding in leasing.lease_records_of_process(self._state, process):
+        for session, _, holding in renewal.lease_records_of_process(self._state, process):
             if session.tokens:
                 yield Caller(session.user, session.consumer), len(holding.deadlines)
 

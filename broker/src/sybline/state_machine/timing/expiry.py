@@ -15,7 +15,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import flow_control, ttl
 from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
-from sybline.state_machine.queues.leases import leasing, requeuing, subscriptions
+from sybline.state_machine.queues.leases import lease_expiry, requeuing, subscriptions
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
@@ -36,7 +36,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         now_ms = state.now_ms
         left = limits.EXPIRIES_PER_TICK_MAX
         steps: tuple[Callable[[int, int], int], ...] = (
-            lambda now_ms, budget: leasing.expire_leases(state, now_ms, budget),
+            lambda now_ms, budget: lease_expiry.expire_leases(state, now_ms, budget),
             lambda now_ms, budget: requeuing.end_delays(state, budget),
             lambda now_ms, budget: login.expire_sessions(state, now_ms, budget),
             state.outside.expire,

@@ -20,7 +20,7 @@ from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
-from sybline.state_machine.queues.leases import leasing, requeuing
+from sybline.state_machine.queues.leases import requeuing
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -221,7 +221,7 @@ def _decide_requeue_undelivered(state: State, command: Nack) -> Decision:
         for span in classified.leased:
             queue.end_lease(span)
             span.holder = b""
-            leasing.requeue(state, queue, span)
+            requeuing.requeue(state, queue, span)
         return Done()
 
     return change

@@ -141,3 +141,10 @@ def _end_delays(state: State, queue: Queue, budget: int) -> int:
         span.deadline_ms = 0
         _requeue_range(state, queue, span, 0)
     return budget
+
+
+def requeue(state: State, queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:
+    """Requeue messages without counting a failed attempt."""
+    span.clear_lease(batch_max)
+    queue.counters.returned += span.count
+    requeue_after(state, queue, span)

@@ -10,7 +10,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import Caller, RenewSubscriptions, Subscribe, Unsubscribe
+from sybline.state_machine.commands import AnnounceConsumers, Caller, RenewSubscriptions, Subscribe, Unsubscribe
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
@@ -254,3 +254,18 @@ def _end_subscriptions(state: State, consumers: list[bytes], budget: int) -> int
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
             _end_subscription(state, consumer)
     return max(0, budget - len(consumers))
+
+
+def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsumers) -> Decision:
+    """Record how many consumers are waiting for a queue on one broker process, and drop expired reports."""
+    queue = state.queues.get(command.queue)
+    if queue is None:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        since_ms = state.now_ms - limits.ANNOUNCEMENT_MS
+        queue.announced = {process: each for process, each in queue.announced.items() if each[1] > since_ms}
+        queue.announced[command.process] = (command.consumers, state.now_ms, getattr(command, "priority", 0))
+        return Done()
+
+    return change
