@@ -13,7 +13,7 @@ from permission_table import list_rows
 
 from sybline import limits
 from sybline.cli.main import build_parser
-from sybline.config.settings import KEYS
+from sybline.config.keys import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
 from sybline.state_machine.accounts.roles import built_in_roles
 from sybline.state_machine.permissions import actions

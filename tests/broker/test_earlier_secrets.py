@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from sybline.app import MemberProcess, StartError
 from sybline.config import LoadedSettings, load_settings
-from sybline.config.settings import with_values
+from sybline.config.keys import with_values
 from sybline.v1 import mq_pb2
 from tests.support.client import Client, logged_in
 from tests.support.ports import free_port

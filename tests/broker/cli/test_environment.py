@@ -8,7 +8,7 @@ import pytest
 import sybline
 from sybline.cli.connection import find_local_member
 from sybline.cli.main import main
-from sybline.config.settings import KEYS, environment_variable_of
+from sybline.config.keys import KEYS, environment_variable_of
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, server_credentials
 

@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 import sybline
 from sybline.client.access import Access
 from sybline.client.declarations import declare_queue
-from sybline.config.settings import KEYS
+from sybline.config.keys import KEYS
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.queue_options import FEATURE_FIELDS, FIELDS, LIMITS, QueueKeywords, QueueOptions

@@ -10,9 +10,10 @@ from structlog.typing import EventDict
 
 from sybline import limits
 from sybline.config import ConfigError, load_settings
+from sybline.config.keys import KEYS, with_values
 from sybline.config.loader import validate_settings_tree
 from sybline.config.reload import LiveSettings, split_live_and_pending
-from sybline.config.settings import KEYS, Settings, with_values
+from sybline.config.settings import Settings
 from tests.support.volumes import MountedVolume
 
 START: dict[str, Any] = {"development": True, "queues": {"lease_s": 300}}

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sybline.client.environment import URL_VARIABLE
 from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import NAMES
-from sybline.config.settings import KEYS, format_setting_value, value_of
+from sybline.config.keys import KEYS, format_setting_value, value_of
 
 ENOUGH = {"SYBLINE_MEMBER__BOOTSTRAP": "true", "RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
 WITH_PEERS = {**ENOUGH, "NODES": "1,2", "ADDRESSES": "one:1111,two", "CLUSTER_SECRET": "s"}

@@ -8,9 +8,9 @@ import pytest
 from sybline.auth.session_store import StoreOptions
 from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import ALIASES, NAMES, NEVER_READ, REDIS_ALIASES, WITHOUT_EFFECT
+from sybline.config.keys import format_setting_value, value_of
 from sybline.config.loader import PLAIN_TEXT_WARNING
 from sybline.config.redis_options import store_options
-from sybline.config.settings import format_setting_value, value_of
 
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
 POD = {

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from sybline.config import KEYS, ConfigError, LoadedSettings, load_settings
-from sybline.config.settings import format_setting_value, value_of
+from sybline.config.keys import format_setting_value, value_of
 from sybline.util.text import trim_path
 
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}

@@ -12,8 +12,9 @@ from typing import Final
 import structlog
 from pydantic import ValidationError
 
+from sybline.config.keys import KEYS, format_setting_value, value_of, with_values
 from sybline.config.problems import format_invalid_value
-from sybline.config.settings import KEYS, Settings, format_setting_value, value_of, with_values
+from sybline.config.settings import Settings
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.setting_names import documented_setting_name
 from sybline.service.context import ClusterWideSetting, InvalidSetting, SettingSource

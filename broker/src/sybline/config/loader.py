@@ -23,8 +23,9 @@ from sybline.config.compat.original_names import (
     read_legacy_variables,
 )
 from sybline.config.compat.stored_paths import DATA_KEY, resolve_legacy_paths
+from sybline.config.keys import KEYS, value_of, with_values
 from sybline.config.problems import UNKNOWN_KEY, ConfigError, format_invalid_value
-from sybline.config.settings import KEYS, Settings, value_of, with_values
+from sybline.config.settings import Settings
 from sybline.config.sources import (
     ALTERNATIVES,
     CONFIG_VARIABLE,

@@ -11,7 +11,8 @@ from pydantic import SecretStr
 
 from sybline import limits
 from sybline.auth.session_store import SessionStore, StoreOptions, tls_context
-from sybline.config.settings import RedisSection, Settings, value_of, with_values
+from sybline.config.keys import value_of, with_values
+from sybline.config.settings import RedisSection, Settings
 from sybline.config.values import read_secret_text, split_redis_address
 from sybline.tls.files import TlsFileError, read_file
 from sybline.util.tasks import Pause

@@ -12,9 +12,10 @@ from dataclasses import dataclass
 import structlog
 
 from sybline import limits
+from sybline.config.keys import KEYS, format_setting_value, value_of, with_values
 from sybline.config.loader import LoadedSettings
 from sybline.config.problems import ConfigError
-from sybline.config.settings import KEYS, Settings, format_setting_value, value_of, with_values
+from sybline.config.settings import Settings
 from sybline.config.sources import ALTERNATIVES
 from sybline.config.validation import find_conflicts
 from sybline.util.tasks import Pause

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
+from sybline.config.keys import KEYS, PREFIX, SECTIONS, environment_variable_of
 from sybline.config.problems import ConfigError, format_unknown_key, quote_value
-from sybline.config.settings import KEYS, PREFIX, SECTIONS, environment_variable_of
 from sybline.documents.document import DocumentError, KeyPath, redact_value_in_key
 from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting_name

@@ -7,8 +7,9 @@ from urllib.parse import urlsplit
 from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.compat.original_names import legacy_variable_for
+from sybline.config.keys import KEYS, format_setting_value, value_of
 from sybline.config.problems import Problem, quote_value
-from sybline.config.settings import KEYS, Settings, format_setting_value, value_of
+from sybline.config.settings import Settings
 from sybline.config.values import split_redis_address
 from sybline.identities import CERTIFICATES, KUBERNETES
 

@@ -42,7 +42,7 @@ def add_to(commands: Any) -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Print the effective settings and their sources, or every problem."""
     from sybline.config import ConfigError
-    from sybline.config.settings import KEYS, format_setting_value, value_of
+    from sybline.config.keys import KEYS, format_setting_value, value_of
 
     try:
         loaded = load_settings_or_raise(arguments)

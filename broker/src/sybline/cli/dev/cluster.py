@@ -23,7 +23,7 @@ from sybline.cli.dev.guest import GUEST, marker_path
 from sybline.cli.dev.processes import MemberPlan
 from sybline.clock import SystemClock
 from sybline.config.compat.original_names import variables_that_set
-from sybline.config.settings import KEYS
+from sybline.config.keys import KEYS
 from sybline.util.text import trim
 
 HOST = "127.0.0.1"

@@ -10,8 +10,8 @@ from typing import Final
 from pydantic import TypeAdapter, ValidationError
 
 from sybline import limits
+from sybline.config.keys import KEYS
 from sybline.config.problems import format_invalid_value, quote_value
-from sybline.config.settings import KEYS
 from sybline.config.sources import ALTERNATIVES, RawSetting, SourceValues, is_kubernetes_service_link
 from sybline.util.text import trim
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from sybline.config.keys import KEYS
 from sybline.config.problems import quote_value
-from sybline.config.settings import KEYS
 from sybline.config.sources import RawSetting
 
 DATA_KEY: Final = "member.data_dir"
