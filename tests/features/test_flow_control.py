@@ -130,6 +130,23 @@ async def test_redeclaration_may_omit_flow_control_arguments_but_not_change_them
     assert "inequivalent arg 'x-rate-limit'" in reply["reply_text"]
 
 
+async def test_redeclaring_an_equal_rate_with_another_period_fails_with_the_reason(amqp) -> None:
+    channel = await amqp.channel()
+    for arguments in ({"x-rate-limit": "1/s"}, {"x-rate-limit": 1, "x-rate-period": 1000}):
+        await channel.call("queue.declare", queue="q", arguments=arguments)
+    reply = await channel.ask("queue.declare", queue="q", arguments={"x-rate-limit": "60/m"})
+    assert "received '60/m' but current is '1/s'; the rates are equal, but the period" in reply["reply_text"]
+
+
+async def test_conflicting_rate_limits_are_reported_with_their_periods(broker: Broker) -> None:
+    await broker.create_queue("q", rate_limit="1/s")
+    await broker.create_queue("q", rate_limit=1, rate_period_ms=1000)
+    for rate, is_equally_fast in (("60/m", True), ("1/m", False)):
+        with pytest.raises(BrokerError, match=f"1/s.*you asked for .?{rate}") as raised:
+            await broker.create_queue("q", rate_limit=rate)
+        assert ("backlog for autoscaling" in str(raised.value)) == is_equally_fast
+
+
 async def test_the_strictest_limits_of_the_queue_and_its_policies_apply(amqp) -> None:
     own = {"x-rate-limit": 10, "x-rate-burst": 3, "x-max-unacked": 4}
     await (await amqp.channel()).call("queue.declare", queue="q", arguments=own)

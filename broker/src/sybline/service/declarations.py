@@ -22,6 +22,7 @@ from sybline.queue_options import (
     check_dead_letter_queue,
     check_stream,
 )
+from sybline.queue_options.rates import Rate
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.validation import check_dead_letter_target
@@ -46,6 +47,7 @@ from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
 _CHANGE_ATTEMPTS_MAX: Final = 20  # Each attempt that fails has lost to a change that succeeded.
+_PERIOD_HINT: Final = "the rates are equal, but the period also limits the backlog for autoscaling"
 Propose: TypeAlias = Callable[[AnyCommand], Awaitable[AnyReply]]
 
 
@@ -55,6 +57,7 @@ class Difference(NamedTuple):
     name: str
     received: object
     current: object
+    hint: str = ""  # Why the values differ, if they look equivalent.
 
 
 class QueueDeclarations:
@@ -233,13 +236,27 @@ def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
 
 
 def _find_differences(received: Options, current: Options) -> Iterator[Difference]:
-    return (Difference(name, each, current.get(name)) for name, each in received.items() if each != current.get(name))
+    if received.get("rate_limit") and current.get("rate_limit"):
+        yield from _compare_rates(received, current)
+        received = {name: each for name, each in received.items() if name not in ("rate_limit", "rate_period_ms")}
+    for name, each in received.items():
+        if each != current.get(name):
+            yield Difference(name, each, current.get(name))
+
+
+def _compare_rates(received: Options, current: Options) -> Iterator[Difference]:
+    """Compare limit and period as one value. A limit without a period has that of the queue."""
+    has = Rate.of(current["rate_limit"], current["rate_period_ms"])
+    asked = Rate.of(received["rate_limit"], received.get("rate_period_ms", has.period_ms))
+    if asked != has:
+        is_equally_fast = asked.limit * has.period_ms == has.limit * asked.period_ms
+        yield Difference("rate_limit", str(asked), str(has), _PERIOD_HINT if is_equally_fast else "")
 
 
 def _queue_exists_reply(queue: QueueStats, difference: Difference) -> Rejected:
     values: tuple[Any, ...] = (difference.current, difference.received)
     shown = (str(value).lower() if isinstance(value, bool | None) else value for value in values)
-    return Rejected(Reason.QUEUE_EXISTS, queue.name, (difference.name, *shown))
+    return Rejected(Reason.QUEUE_EXISTS, queue.name, (difference.name, *shown, difference.hint))
 
 
 def compare_arguments(queue: QueueStats, request: QueueRequest) -> Difference | None:
@@ -271,11 +288,13 @@ def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: 
     received |= {name: request.arguments.get(name) for name in compared}
     # A program that does not know the limits of flow control can share the queue with one that declares them.
     flow = read_flow_keys(request.arguments, "x-")
-    if any(_find_differences(flow, own)):
+    if difference := next(_find_differences(flow, own), None):
         received |= {name: request.arguments[name] for name in FLOW_ARGUMENTS if name in request.arguments}
     current = has.decoded_arguments | {
         "durable": has.durable,
         "auto_delete": own["auto_delete"],
         arguments.QUEUE_TYPE: has.type,
     }
-    return _find_differences(received | {arguments.QUEUE_TYPE: request.queue_type}, current)
+    hint = difference.hint if difference else ""
+    found = _find_differences(received | {arguments.QUEUE_TYPE: request.queue_type}, current)
+    return (each._replace(hint=hint) if each.name == "x-rate-limit" else each for each in found)

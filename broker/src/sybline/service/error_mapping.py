@@ -162,7 +162,7 @@ def _queue_exists(rejected: Rejected) -> CallError:
 
     The message uses the option's documented name, while the metadata uses its stored name.
     """
-    what, present, asked = rejected.values
+    what, present, asked, *hints = rejected.values
     text = "failed to create new queue: {} has {}; you asked for {}"
     values: tuple[str | int, ...]
     if what == "hasDLQueue":
@@ -179,6 +179,7 @@ def _queue_exists(rejected: Rejected) -> CallError:
             _format_value(what, present),
             _format_value(what, asked),
         )
+    text += "".join(f"; {hint}" for hint in hints if hint)
     return call_error(
         "ALREADY_EXISTS", text, rejected.subject, *values, reason=rejected.reason.name, metadata={"field": what}
     )

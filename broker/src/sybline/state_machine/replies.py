@@ -27,7 +27,7 @@ class Reason(StrEnum):
     # (queue) Add/DeleteRoutingKey have their own text.
     BIND_QUEUE_NOT_FOUND = "bind_queue_not_found"
     KEY_NOT_FOUND = "key_not_found"  # (first key; values: up to 10 keys)
-    QUEUE_EXISTS = "queue_exists"  # (queue; values: field, value of the queue, asked value)
+    QUEUE_EXISTS = "queue_exists"  # (queue; values: field, value of the queue, asked value, optional hint)
     DEAD_LETTER_NAME_TAKEN = "dead_letter_name_taken"  # (name of the dead-letter queue)
     DEAD_LETTER_OWNED = "dead_letter_owned"  # (queue; values: owner)
     LAST_BINDING = "last_binding"  # (queue)

@@ -13,10 +13,10 @@ def check_equivalent(subject: str, received: Mapping[str, Any], current: Mapping
             raise inequivalent_arg_error(subject, name, value, current.get(name))
 
 
-def inequivalent_arg_error(subject: str, name: str, received: object, current: object) -> AmqpError:
+def inequivalent_arg_error(subject: str, name: str, received: object, current: object, hint: str = "") -> AmqpError:
     """Return the error for a redeclaration that differs."""
     values = f"received {_quote_value(received)} but current is {_quote_value(current)}"
-    return precondition_failed(f"inequivalent arg '{name}' for {subject}: {values}")
+    return precondition_failed(f"inequivalent arg '{name}' for {subject}: {values}" + (f"; {hint}" if hint else ""))
 
 
 def _quote_value(value: object) -> str:
