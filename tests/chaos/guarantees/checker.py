@@ -13,11 +13,12 @@ class Received:
     """One delivery. A tag is `producer:number`, and each producer sends rising numbers to one queue."""
 
     tag: str
-    consumer: str  # one channel or RPC
+    consumer: str  # one AMQP channel, or one consumer of the Python client
     subscribed_s: float  # none of the consumer's leases began earlier
     is_first: bool = True  # it is not marked as redelivered
     is_intact: bool = True
     offset: int | None = None  # in the stream
+    delivery_count: int = 0  # only gRPC reports it
 
 
 @dataclass
@@ -30,6 +31,9 @@ class Evidence:
     received: list[Received] = field(default_factory=list)
     acks_sent: set[str] = field(default_factory=set)
     acks_confirmed: list[tuple[str, float]] = field(default_factory=list)
+    acked_by: dict[str, str] = field(default_factory=dict)  # the gRPC consumer whose ack was confirmed, by tag
+    nacks_confirmed: int = 0  # of those with a delay that outlasts the run
+    delayed: int = 0  # the messages that still wait for such a delay at the end
     last_readings: dict[int, list[str]] = field(default_factory=dict)  # of the stream, by member
     declared: set[str] = field(default_factory=set)  # the queues whose creation was confirmed
     listed: set[str] = field(default_factory=set)  # the queues at the end
@@ -56,6 +60,8 @@ def _durability(seen: Evidence) -> Iterator[str]:
     yield from (f"{tag} is lost" for tag in seen.lost())
     yield from (f"the queue {name} is lost" for name in sorted(seen.declared - seen.listed))
     yield from (f"{tag} was confirmed without a majority of disks" for tag in seen.confirmed_by_one_disk)
+    if seen.delayed < seen.nacks_confirmed:
+        yield f"{seen.nacks_confirmed} nacks with a delay were confirmed, but {seen.delayed} messages are delayed"
     acked = dict(seen.acks_confirmed)
     for each in seen.received:
         if each.tag in acked and each.subscribed_s > acked[each.tag]:
@@ -66,6 +72,13 @@ def _at_least_once(seen: Evidence) -> Iterator[str]:
     unacked = {each.tag for each in seen.received} - seen.streamed - seen.acks_sent
     yield from (f"{tag} was neither acked nor redelivered" for tag in sorted(unacked))
     yield from (f"two consumers have acked {tag}" for tag in _repeated(tag for tag, _ in seen.acks_confirmed))
+    leases = [each for each in seen.received if each.delivery_count and each.offset is None]
+    for lease in _repeated(f"{each.delivery_count} of {each.tag}" for each in leases):
+        yield f"lease {lease} was granted twice"
+    last_holders = {each.tag: each.consumer for each in sorted(leases, key=lambda each: each.delivery_count)}
+    for tag, consumer in seen.acked_by.items():
+        if last_holders[tag] != consumer:
+            yield f"{consumer} has acked {tag}, although {last_holders[tag]} has leased it later"
 
 
 def _fault_tolerance(seen: Evidence) -> Iterator[str]:

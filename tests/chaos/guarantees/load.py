@@ -1,4 +1,4 @@
-"""The clients of a run: the Python client publishes, and AMQP consumes, because it marks redeliveries.
+"""The clients of a run: the Python client publishes, and consumers use both AMQP and gRPC.
 
 One queue is consumed at once, one keeps its backlog until the end, and a stream is read again and again. Large messages
 that a further queue drops lie between theirs in the log, so the members compact it.
@@ -16,15 +16,16 @@ import sybline
 from tests.chaos.amqp_connection import Connection, ConnectionEnded
 from tests.chaos.amqp_load import AmqpLoad, Client
 from tests.chaos.guarantees.checker import Evidence, Received
+from tests.chaos.guarantees.grpc_consumers import PREFETCH, REQUEUE_SHARE, SLOW_ACK_S, GrpcConsumer
 from tests.support.checker import build_body, read_body
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.waiting import HANG_S, wait_for
 
-WORK, BACKLOG, STREAM, GARBAGE, LIMITED = "work", "backlog", "stream", "garbage", "limited"
+WORK, BACKLOG, STREAM, GARBAGE, LIMITED, NACKED = "work", "backlog", "stream", "garbage", "limited", "nacked"
 _LIMIT = 17
 _PAUSE_S = 0.3
 _GARBAGE_BODY = bytes(range(1, 251)) * 100
-_REQUEUE_SHARE = 0.1
+_NACK_DELAY_S = 86_400
 
 
 @contextlib.asynccontextmanager
@@ -38,6 +39,15 @@ async def connect(*addresses: str) -> AsyncIterator[sybline.Broker]:
             await asyncio.wait_for(broker.close(), 20.0)
 
 
+async def is_confirmed(change: Awaitable[object]) -> bool:
+    """Wait for a change. It is not confirmed if it is an ack or a nack whose lease a fault has ended."""
+    try:
+        await change
+    except sybline.AckError:
+        return False
+    return True
+
+
 class GuaranteeLoad(AmqpLoad):
     """The clients, and what they have seen."""
 
@@ -49,7 +59,7 @@ class GuaranteeLoad(AmqpLoad):
 
     async def declare(self) -> None:
         """Create the queues, and fill some segments that stay whole and some that will be compacted."""
-        for queue in (WORK, BACKLOG):
+        for queue in (WORK, BACKLOG, NACKED):
             await self.create_queue(queue, queue_type="classic")
         await self.create_queue(STREAM, queue_type="stream")
         await self.create_queue(GARBAGE, queue_type="classic", arguments={"x-max-length": 1})
@@ -117,19 +127,47 @@ class GuaranteeLoad(AmqpLoad):
 
     # --- consuming ---
     def consumers(self) -> list[Coroutine[None, None, None]]:
-        return [_Consumer(self, f"c{number}", queue).run() for number, queue in enumerate((WORK, WORK, STREAM))]
+        return [
+            *(_Consumer(self, f"c{number}", queue).run() for number, queue in enumerate((WORK, WORK, STREAM))),
+            *(self._consume_over_grpc(f"c{number}") for number in range(2)),
+            GrpcConsumer(self._broker, "reader", self.seen, lambda: self.is_consuming).read_stream(STREAM),
+        ]
+
+    async def _consume_over_grpc(self, name: str) -> None:
+        rng, addresses = random.Random(f"{self.seed}/gRPC {name}"), self._cluster.addresses
+        async with connect(*rng.sample(addresses, len(addresses))) as broker:
+            await GrpcConsumer(broker, name, self.seen, lambda: self.is_consuming).ack_or_nack(WORK, rng)
 
     @contextlib.asynccontextmanager
-    async def pipelining_leases(self, member: int, queue: str) -> AsyncIterator[None]:
-        """Work off a new queue through one member during the block, so that many leases are in flight together."""
-        await self.create_queue(queue, queue_type="classic")
-        await self.publish(self._broker, queue, queue, 1_500)
-        consumer = _SlowConsumer(self, queue, queue)
-        async with asyncio.TaskGroup() as tasks:
+    async def pipelining_leases(self, member: int, name: str) -> AsyncIterator[None]:
+        """Consume a new queue per protocol through one member during the block, with many leases in flight together."""
+        queues = amqp_queue, grpc_queue = f"{name}-amqp", f"{name}-grpc"
+        for queue in queues:
+            await self.create_queue(queue, queue_type="classic")
+            await self.publish(self._broker, queue, queue, 1_500)
+        consumer = _SlowConsumer(self, name, amqp_queue)
+        async with connect(self._cluster[member].address) as broker, asyncio.TaskGroup() as tasks:
             tasks.create_task(consumer.run_at(self._cluster.amqp_url(member)))
-            await wait_for(lambda: f"{queue}:1" in self.seen.acks_sent, what="the first ack")
+            tasks.create_task(
+                GrpcConsumer(broker, name, self.seen, lambda: not consumer.is_over).ack_slowly(grpc_queue)
+            )
+            await wait_for(lambda: all(f"{queue}:1" in self.seen.acks_sent for queue in queues), what="the first acks")
             yield
             consumer.is_over = True
+
+    @contextlib.asynccontextmanager
+    async def holding_message(self, broker: sybline.Broker) -> AsyncIterator[sybline.Message]:
+        """Yield a leased message that no other consumer competes for."""
+        await broker.publish(NACKED, b"x")
+        async with broker.consume(NACKED, prefetch=1) as consumer:
+            message = await asyncio.wait_for(anext(consumer), HANG_S)
+            consumer.stop()
+            yield message
+
+    async def nack_with_long_delay(self) -> None:
+        """Nack a message, which must then stay delayed until the end of the run."""
+        async with self.holding_message(self._broker) as message:
+            self.seen.nacks_confirmed += await is_confirmed(message.nack(delay=_NACK_DELAY_S))
 
     async def read_everything(self) -> None:
         """Read the stream on each member, and drain the queues. The other clients must have ended."""
@@ -146,7 +184,8 @@ class GuaranteeLoad(AmqpLoad):
             with contextlib.suppress(sybline.BrokerError):  # The checker reports the queue as lost.
                 await self._broker.queue_info(queue)
                 self.seen.listed.add(queue)
-        for queue in sorted(self.seen.listed - {STREAM, GARBAGE, LIMITED}):
+        self.seen.delayed = (await self._broker.queue_info(NACKED)).delayed
+        for queue in sorted(self.seen.listed - {STREAM, GARBAGE, LIMITED, NACKED}):
             consumer = _Consumer(self, f"last consumer of {queue}", queue)
             async with self.connect(self._cluster.amqp_url(member)) as (connection, _), asyncio.timeout(HANG_S):
                 await consumer.prepare(connection)
@@ -183,7 +222,7 @@ class _Consumer(Client):
         if self.has_transactions and self._queue != STREAM:
             await connection.call(channel.tx_select)
         arguments = {"x-stream-offset": "first"} if self._queue == STREAM else {}
-        await connection.call(channel.basic_qos, prefetch_count=250)
+        await connection.call(channel.basic_qos, prefetch_count=PREFETCH)
         await connection.call(channel.basic_consume, self._queue, on_message, arguments=arguments)
 
     async def step(self, connection: Connection) -> None:
@@ -195,7 +234,7 @@ class _Consumer(Client):
         if self._queue == STREAM:
             connection.channel.basic_ack(max(held), multiple=True)
             return
-        acked = {number: tag for number, tag in held.items() if self.rng.random() >= _REQUEUE_SHARE}
+        acked = {number: tag for number, tag in held.items() if self.rng.random() >= REQUEUE_SHARE}
         for number in held:
             (connection.channel.basic_ack if number in acked else connection.channel.basic_nack)(number)
         seen.acks_sent.update(acked.values())
@@ -217,5 +256,5 @@ class _SlowConsumer(_Consumer):
                     if self._held:
                         self.load.seen.acks_sent.add(self._held.pop(number := min(self._held)))
                         connection.channel.basic_ack(number)
-                    await asyncio.sleep(0.01)
+                    await asyncio.sleep(SLOW_ACK_S)
                 await connection.close()

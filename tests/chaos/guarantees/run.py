@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.chaos.guarantees.checker import find_violations
 from tests.chaos.guarantees.damage import choose_damages
-from tests.chaos.guarantees.load import GARBAGE, WORK, GuaranteeLoad, connect
+from tests.chaos.guarantees.load import GARBAGE, WORK, GuaranteeLoad, connect, is_confirmed
 from tests.support.admin_cli import members
 from tests.support.cluster import Cluster
 from tests.support.disk_shim import DiskShim
@@ -104,6 +104,7 @@ class _Rounds:
             self._victim = self._rng.choice((self._leader, *cluster.members))
             print(f"round {number}/{len(plan)}, leader {self._leader}: {name.replace('_', ' ')}", flush=True)
             await self._load.create_queue(f"round-{number}")
+            await self._load.nack_with_long_delay()
             await fault()
             await wait_until(self._is_healthy, what="healthy members", poll_s=_POLL_S)
             self._note_false_alarms()
@@ -114,6 +115,7 @@ class _Rounds:
         done, seen = self._done.copy(), self._seen
         done.update({name: int(sum(page[each] for page in self._pages.values())) for name, each in _COUNTERS.items()})
         done.update(messages=len(seen.confirmed), acks=len(seen.acks_confirmed), deliveries=len(seen.received))
+        done.update(grpc_acks=len(seen.acked_by), delayed_nacks=seen.nacks_confirmed)
         return done
 
     def _others(self, member: int) -> list[int]:
@@ -168,15 +170,25 @@ class _Rounds:
 
     async def hang_two_disks(self) -> None:
         """Nothing may be confirmed meanwhile, and a wait must end at its timeout."""
-        async with connect(self._cluster[self._leader].address) as broker:
+        async with (
+            connect(self._cluster[self._leader].address) as broker,
+            self._load.holding_message(broker) as to_ack,
+            self._load.holding_message(broker) as to_nack,
+        ):
             for member in self._others(self._victim):
                 self._disks[member].fail(hang_syncs=1)
-            publishing = asyncio.create_task(self._load.publish(broker, "outage", WORK, 1))
+            changes = {
+                "a publish": self._load.publish(broker, "outage", WORK, 1),
+                "an ack": to_ack.ack(),
+                "a nack": to_nack.nack(),
+                "a new queue": self._load.create_queue(f"hung-{self._number}"),
+            }
+            calls = {name: asyncio.create_task(is_confirmed(change)) for name, change in changes.items()}
             await self._load.exceed("in time", broker.publish(GARBAGE, b"x", timeout=1.5))
-            self._seen.confirmed_by_one_disk += publishing.result() if publishing.done() else []
+            self._seen.confirmed_by_one_disk += [name for name, call in calls.items() if call.done() and call.result()]
             for disk in self._disks.values():
                 disk.heal()
-            await publishing
+            await asyncio.gather(*calls.values())
 
     async def stall_followers(self) -> None:
         followers = [self._cluster[each] for each in self._others(self._leader)]

@@ -10,6 +10,7 @@ from tests.support.cluster import ROOT
 
 ONE, TWO = Received("q:1", "c", 0.0), Received("q:2", "c", 0.0)
 AGAIN = replace(ONE, is_first=False)
+LEASES = [replace(ONE, delivery_count=1), replace(AGAIN, consumer="other", delivery_count=2)]
 READ = [Received("s:1", "r", 0.0, offset=0), Received("s:2", "r", 0.0, offset=1)]
 CLEAN = Evidence(
     sent={"q:1", "q:2", "q:3", "s:1", "s:2"},
@@ -31,6 +32,9 @@ FORGED = [
     ("Durability", {"received": [ONE, TWO, replace(AGAIN, subscribed_s=5.0)]}),
     ("Durability", {"listed": set()}),
     ("Durability", {"confirmed_by_one_disk": ["q:1"]}),
+    ("Durability", {"nacks_confirmed": 2, "delayed": 1}),
+    ("At least once", {"received": [*LEASES, TWO], "acked_by": {"q:1": "c"}}),
+    ("At least once", {"received": [*LEASES, TWO, replace(AGAIN, delivery_count=2)]}),
     ("At least once", {"acks_sent": {"q:1"}}),
     ("At least once", {"acks_confirmed": [("q:1", 4.0), ("q:1", 4.5)]}),
     ("Fault tolerance", {"outages": [("member 1 was killed", 0)]}),
@@ -56,6 +60,7 @@ def test_each_readme_guarantee_has_a_checker_and_a_test_case_that_violates_it() 
 
 def test_redeliveries_and_loss_of_unconfirmed_messages_are_not_guarantee_violations() -> None:
     assert find_violations(CLEAN) == {}
+    assert find_violations(replace(CLEAN, received=[*LEASES, TWO], acked_by={"q:1": "other"})) == {}
 
 
 @pytest.mark.parametrize(("guarantee", "changes"), FORGED)
