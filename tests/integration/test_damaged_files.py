@@ -77,7 +77,7 @@ async def test_flipped_bit_in_any_file_is_detected_or_harmless(stored: StoredMem
         middle = content_bytes(stored.origin / paths[0]) // 2
         damages[kind] = lambda directory, p=paths[0], at=middle: flip(directory / p, at)
     found = await outcomes(stored, damages)
-    assert (found["IDENTITY"], found["CURRENT"], found["MEMBERS"]) == ("refused", "served", "served")
+    assert {found[kind] for kind in ("IDENTITY", "CURRENT", "MEMBERS", "checkpoint-#")} == {"served"}
 
 
 async def test_missing_file_prevents_startup_or_is_rebuilt(stored: StoredMember) -> None:
@@ -85,9 +85,15 @@ async def test_missing_file_prevents_startup_or_is_rebuilt(stored: StoredMember)
     damages: dict[str, Callable[[Path], object]] = {
         "newest segment": lambda directory: (directory / newest).unlink(),
         "group": lambda directory: shutil.rmtree(directory / "group-0"),
+        "vote and identity": lambda directory: [(directory / name).unlink() for name in ("IDENTITY", "group-0/VOTE")],
         "made anew": lambda directory: [path.unlink() for name in RESTORED_ALONE for path in directory.rglob(name)],
     }
-    assert await outcomes(stored, damages) == {"newest segment": "refused", "group": "refused", "made anew": "served"}
+    assert await outcomes(stored, damages) == {
+        "newest segment": "refused",
+        "group": "refused",
+        "vote and identity": "served",
+        "made anew": "served",
+    }
 
 
 async def test_torn_write_is_truncated_without_data_loss(stored: StoredMember) -> None:
@@ -126,7 +132,8 @@ async def test_stale_vote_file_is_rejected(stored: StoredMember) -> None:
     [vote] = by_kind(stored)["VOTE"]
     directory = stored.copy()
     assert isinstance(await stored.outcome_on(directory), Served)
-    shutil.copyfile(stored.origin / vote, directory / vote)
+    for copy in (vote, vote.with_name("mirror-VOTE")):
+        shutil.copyfile(stored.origin / copy, directory / copy)
     outcome = await stored.outcome_on(directory)
     assert isinstance(outcome, MemberEnded)
     require_clear(outcome, str(directory / vote), "an older vote")

@@ -64,7 +64,7 @@ def wipe_and_restart(member: Member) -> None:
     del member.environment["RAFT_NODE_ID"]
 
 
-async def test_member_without_its_vote_file_recovers_by_wipe_and_rejoin(tmp_path: Path) -> None:
+async def test_member_without_any_copy_of_its_vote_recovers_by_wipe_and_rejoin(tmp_path: Path) -> None:
     bodies = [f"{number:03}".encode() for number in range(100)]
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
@@ -72,7 +72,8 @@ async def test_member_without_its_vote_file_recovers_by_wipe_and_rejoin(tmp_path
         await publish(cluster, leader, bodies)
         await asyncio.to_thread(cluster[broken].stop)
         vote = cluster[broken].data_dir / "group-0/VOTE"
-        vote.write_bytes(b"")
+        for copy in (vote, vote.with_name("mirror-VOTE")):
+            copy.write_bytes(b"")
         cluster[broken].start()
         await wait_for(lambda: not cluster[broken].is_running, what="an end")
         refused = MemberEnded(cluster[broken].wait_stopped(), cluster[broken].log_text())

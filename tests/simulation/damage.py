@@ -5,19 +5,23 @@ It asks no member what it has, and reads the disks instead.
 
 import contextlib
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
-from sybline.storage.checkpoints.checkpoint_store import newest_checkpoint
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file, parse_checkpoint_name
 from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, load_cold_header, parse_cold_name
 from sybline.storage.data_directory import generation_name
-from sybline.storage.errors import CorruptData
+from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.file_check import check_file
 from sybline.storage.files import load_fields
 from sybline.storage.identity import Identity
 from sybline.storage.log.records import BATCH, TRUNC, find_later_fsync_proof, find_record, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, load_header, parse_segment_name
+from sybline.storage.mirrors import mirror_of, original_of
 from sybline.storage.salvage.last_write import LastWriteState, classify_last_write
+from sybline.storage.vote import verify_vote
 from tests.simulation.checker import Checker
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.host import CLUSTER, ROOT, Host
@@ -26,6 +30,8 @@ GROUP = ROOT / "group-0"
 OWNER = Identity(CLUSTER, 1).file_owner
 KINDS = ("flipped", "flipped", "zeroed", "truncated", "deleted")
 ATTEMPTS = 6
+CONTROL_FILE_SHARE = 0.3
+BOTH_COPIES_SHARE = 0.5  # of the damages to a checkpoint, so that its mirrors do not hide the repair from peers
 
 
 @dataclass
@@ -54,8 +60,25 @@ def copies_on(disk: SimulatedDisk) -> Copies:
                 _read_records(disk, directory / name, found)
     if disk.exists(current):
         with contextlib.suppress(CorruptData):
-            found.checkpoint = newest_checkpoint(disk, current, OWNER, disk.names(current)).index
+            found.checkpoint = _intact_checkpoint(disk, current)
     return found
+
+
+def _intact_checkpoint(disk: SimulatedDisk, directory: Path) -> int:
+    """Return the newest checkpoint's index. Raise CorruptData unless each of its files has an intact copy."""
+    names = (name.removeprefix("mirror-") for name in disk.names(directory))
+    index = max((parse_checkpoint_name(name) or 0 for name in names), default=0)
+    info, _ = _read_either_copy(directory / checkpoint_name(index), partial(load_root_file, disk, owner=OWNER))
+    for name, size in info.names():
+        _read_either_copy(directory / name, partial(check_file, disk, length=size, owner=OWNER, checkpoint=info))
+    return index
+
+
+def _read_either_copy(path: Path, read: Callable):
+    with contextlib.suppress(CorruptData, FileNotFoundError):
+        return read(path)
+    with read_errors_as_corruption(path):
+        return read(mirror_of(path))
 
 
 def _read_records(disk: SimulatedDisk, path: Path, found: Copies) -> None:
@@ -129,6 +152,8 @@ class Damage:
         if not view.vote().cluster_uid or not host.disk.exists(generation_of(host.disk)):
             return
         view.remember()
+        if not host.is_up and self._rng.random() < CONTROL_FILE_SHARE:
+            self._strike_control_file(host)
         members = self._checker.memberships.latest.configuration.voters
         others = [copies_on(each.disk) for each in self._hosts.values() if each is not host and each.member in members]
         before = copies_on(host.disk)
@@ -136,9 +161,30 @@ class Damage:
             if others and self._attempt(host, before, others):
                 return
 
+    def _strike_control_file(self, host: Host) -> None:
+        """Damage the identity, or one copy of the vote or of the first configuration, if all of these are intact."""
+        disk, kind = host.disk, self._rng.choice(KINDS)
+        votes = [GROUP / "VOTE", GROUP / "mirror-VOTE"]
+        others = [ROOT / "IDENTITY", GROUP / "MEMBERS", GROUP / "mirror-MEMBERS"]
+        try:
+            for path in votes:
+                verify_vote(disk, path, Identity(CLUSTER, host.member))
+            for path in others:
+                load_fields(disk, path)
+        except (CorruptData, FileNotFoundError):
+            return
+        if all(map(disk.is_synced, votes + others)):
+            path = self._rng.choice(votes + others)
+            disk.damage(path, self._damaged(disk.peek(path), kind, self._rng.randrange(40)))
+            self._checker.totals.update(("damaged files", "damaged control files"))
+
     def _attempt(self, host: Host, before: Copies, others: list[Copies]) -> bool:
         disk, directory = host.disk, generation_of(host.disk)
-        names = [name for name in disk.names(directory) if name.startswith(("log-", "cold-", "checkpoint-", "pages-"))]
+        names = [
+            name
+            for name in disk.names(directory)
+            if name.startswith(("log-", "cold-", "checkpoint-", "pages-", "mirror-"))
+        ]
         names = [name for name in names if not name.endswith(".tmp")]
         segments = [name for name in names if parse_segment_name(name) is not None]
         if not segments:
@@ -153,9 +199,14 @@ class Damage:
         loses_end = is_tail and (kind in ("truncated", "deleted") or at < HEADER_BYTES)
         if loses_end and (host.member == min(self._hosts) or host.is_up):
             return False
-        undo = disk.damage(path, self._damaged(data, kind, at))
+        paths = [path]
+        if self._rng.random() < BOTH_COPIES_SHARE:
+            copies = original_of(path), mirror_of(original_of(path))
+            paths = [each for each in copies if disk.exists(each) and disk.is_synced(each)]
+        undos = [disk.damage(each, self._damaged(data, kind, at)) for each in paths]
         if (is_tail and self._is_hidden(disk, path, data)) or not self._leaves_copies(before, copies_on(disk), others):
-            undo()
+            for undo in undos:
+                undo()
             return False
         self._checker.totals.update(("damaged files", f"files {kind}"))
         self._checker.totals["files damaged while running"] += host.is_up

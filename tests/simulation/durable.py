@@ -13,7 +13,7 @@ from sybline.storage.data_directory import generation_name
 from sybline.storage.identity import Identity
 from sybline.storage.log.records import ENTRY, TRUNC, scan_records
 from sybline.storage.log.segment import HEADER_BYTES, SegmentHeader, load_header, parse_segment_name
-from sybline.storage.vote import TermAndVote, _load_slot
+from sybline.storage.vote import TermAndVote, _decode, _read_slot
 from tests.simulation.disk import Platter, SimulatedDisk
 
 
@@ -51,8 +51,8 @@ class DurableView:
         self._group = root / f"group-{identity.group}"
         self._identity = identity
         self._seen = (-1, -1)  # versions of the disk's names and bytes
-        self._vote_file: Platter | None = None
-        self._vote_seen: tuple[Platter | None, int] = (None, -1)
+        self._vote_files: list[Platter] = []
+        self._vote_seen: list[tuple[Platter, int]] = []
         self._vote = TermAndVote(0, None)
         self._checkpoint = 0
         self._segments: list[_Segment] = []
@@ -79,12 +79,13 @@ class DurableView:
     def vote(self) -> TermAndVote:
         """Return term and vote."""
         self._refresh()
-        file = self._vote_file
-        if file is not None and self._vote_seen != (file, file.version):
-            path = self._group / "VOTE"
-            slots = [_load_slot(file, path, self._identity, number) for number in (0, 1)]
-            self._vote = max((s for s in slots if s is not None), key=lambda slot: slot[0])[1]
-            self._vote_seen = (file, file.version)
+        if self._vote_files and self._vote_seen != (now := [(file, file.version) for file in self._vote_files]):
+            slots = [
+                _decode(_read_slot(file, number), self._group / "VOTE", self._identity, number)
+                for file in self._vote_files
+                for number in (0, 1)
+            ]
+            self._vote, self._vote_seen = max(filter(None, slots), key=lambda slot: slot[0])[1], now
         return self._vote
 
     def holds(self, index: int, term: int) -> bool:
@@ -118,7 +119,8 @@ class DurableView:
 
     def _list_files(self) -> None:
         files = self._disk.durable_files(self._group)
-        self._vote_file, current = files.get("VOTE"), files.get("CURRENT")
+        self._vote_files = [files[name] for name in ("VOTE", "mirror-VOTE") if name in files]
+        current = files.get("CURRENT")
         if current is None:
             self._segments = []
             return
@@ -126,7 +128,7 @@ class DurableView:
         path = self._group / generation_name(generation)
         self._segments, self._checkpoint = [], 0
         for name, platter in self._disk.durable_files(path).items():
-            if (index := parse_checkpoint_name(name)) is not None:
+            if (index := parse_checkpoint_name(name.removeprefix("mirror-"))) is not None:
                 self._checkpoint = max(self._checkpoint, index)
             elif parse_segment_name(name) is not None:
                 segment = self._known.get(platter) or _Segment(platter, self._header(platter, path / name))

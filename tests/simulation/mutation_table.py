@@ -50,9 +50,9 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- durability (rules 3 and 5)
     Mutation(
         "a vote is written before it is given",
-        off(VoteFile, "_write", "self._file.write_at(slot * SLOT_BYTES, [data])"),
+        off(VoteFile, "_write", "file.write_at(slot * SLOT_BYTES, [data])"),
     ),
-    Mutation("a vote is synced before it is given", off(VoteFile, "_write", "self._file.sync()")),
+    Mutation("a vote is synced before it is given", off(VoteFile, "_write", "file.sync()")),
     Mutation(
         "a candidate stores the vote for itself",
         off(

@@ -7,6 +7,7 @@ from sybline.storage.checkpoints.checkpoint import checkpoint_name
 from sybline.storage.errors import CorruptData
 from sybline.storage.identity import Identity
 from sybline.storage.log.records import RECORD_BYTES
+from sybline.storage.mirrors import mirror_of
 from tests.simulation.damage import generation_of
 from tests.simulation.durable import DurableView
 from tests.simulation.host import CLUSTER, ROOT
@@ -172,7 +173,8 @@ def restart_after_a_repair() -> None:
     node.checkpointing.begin(node.applied_index)
     stage.finish_background(1)
     root = generation_of(disk) / checkpoint_name(node.applied_index)
-    disk.damage(root, b"")
+    for copy in (root, mirror_of(root)):
+        disk.damage(copy, b"")
     node.journal.damage.report(CorruptData(root, 0, "it is empty"))
     _repair(stage, 1, source=2)
     assert node.repairs.completed

@@ -13,6 +13,7 @@ from sybline.errors import NotApplied, OutcomeUnknown
 from sybline.membership.configuration import Configuration, MemberChange
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.messages import decode
+from sybline.state_machine import versions
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.checkpoints.checkpoint import PAGE_NUMBERS, Page, SavedState
 from tests.simulation.history import History, Write
@@ -43,6 +44,11 @@ class Tags(ReplicatedState):
         self.tags.append(TAG.unpack_from(payload)[0])
         self.indexes.append(index)
         self._applied(index, payload[: TAG.size])
+
+    @property
+    def version(self) -> int:
+        """Return the state version, which also decides the disk format."""
+        return versions.KNOWN
 
     @property
     def wants_checkpoint(self) -> bool:

@@ -89,7 +89,8 @@ class SteppedMember(NodeListener):
 
     def locate(self, data):
         """Return the file and the offset of these bytes."""
-        return next((path, at) for path in self.files("*") if (at := self.disk.peek(path).find(data)) >= 0)
+        originals = (path for path in self.files("*") if not path.match("mirror-*"))
+        return next((path, at) for path in originals if (at := self.disk.peek(path).find(data)) >= 0)
 
     def body(self, position, size):
         """Return a body as a consumer would get it, or None."""

@@ -55,6 +55,7 @@ class NoState(ReplicatedState):
 
     def apply(self, index: int, term: int, payload: bytes) -> None: ...
 
+    version = 1
     wants_checkpoint = False
 
     def begin_checkpoint(self, _first_page: int) -> RootOnlyCapture:

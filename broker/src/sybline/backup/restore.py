@@ -39,6 +39,7 @@ from sybline.replication.calls.machine_state import check_checkpoint_format
 from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess, SuspendExpiry
+from sybline.storage.data_directory import is_initialised
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
 from sybline.storage.files import RealFiles, replace_file
 from sybline.storage.identity import Identity, generate_member_id
@@ -61,7 +62,7 @@ class Restoration:
     def read_completed_restore_result(self) -> dict[str, Any] | None:
         """Return the result of the restore that has filled the data directory, or None if none has."""
         directory = self.loaded.settings.member.data_dir
-        if not ((directory / "IDENTITY").exists() and (directory / RECORD_NAME).exists()):
+        if not (is_initialised(directory) and (directory / RECORD_NAME).exists()):
             return None
         return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=dict[str, Any])
 

@@ -303,6 +303,10 @@ class ReplicatedState(Protocol):
         """
 
     @property
+    def version(self) -> int:
+        """Return the state version, which also decides the disk format."""
+
+    @property
     def wants_checkpoint(self) -> bool:
         """Return whether the state requests a checkpoint before the usual thresholds are reached."""
 

@@ -90,6 +90,7 @@ STANDBY_READERS: Final = 6  # A replaced reader takes its name back once that is
 PURGE_IN_ANY_STATE: Final = 6  # A purge by ids removes delayed and parked messages, and leased ones on request.
 REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allows more.
+MIRRORS: Final = 6  # A member keeps second copies of its vote and its checkpoint (ADR-0043).
 LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).
 # Peers understand checksums of entries, state digests and `FullSnapshotRequest` (ADR-0036).
 INTEGRITY_CHECKS: Final = 6

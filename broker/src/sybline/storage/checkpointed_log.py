@@ -233,9 +233,10 @@ class CheckpointedLog(SegmentedLog):
         warm_page_cache(self._files, spans)
 
     def log_and_checkpoint_files(self) -> dict[Path, int]:
-        """Map each file of the log and the newest checkpoint to its length, excluding any write in progress."""
+        """Map each file of the log, the checkpoint and its mirrors to its length, excluding any write in progress."""
         found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
         found |= {segment.path: segment.length for segment in self._index.segments}
+        found |= self.checkpoints.mirrors.sizes(self.checkpoints.newest)
         if (batch := self._batch) is not None:
             found[batch.segment.path] = batch.offset
             if batch.starts_segment:

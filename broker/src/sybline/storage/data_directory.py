@@ -4,13 +4,14 @@
     <dir>/LOCK                  locked while a process uses the directory
     <dir>/group-0/VOTE          term, vote and cluster
     <dir>/group-0/MEMBERS       the first configuration; written once
+    <dir>/group-0/mirror-…      second copies of VOTE and MEMBERS
     <dir>/group-0/PEERS         a copy of the newest committed configuration, for a start with a damaged log
     <dir>/group-0/CURRENT       names the generation in use and its newest segment; replaced by rename
     <dir>/group-0/NEXT          the next CURRENT, renamed when the log starts a new segment
     <dir>/group-0/gen-0000000001/   a generation: current and old log segments, and the checkpoint
 
-A directory is initialised only if it has no IDENTITY, no `group-0` and no files of another program. Nothing here
-replaces what is damaged or missing; `salvage/` does that.
+A directory is initialised only if it has no IDENTITY, no `group-0` and no files of another program. Only IDENTITY
+is restored here; `salvage/` replaces other damaged or missing files.
 """
 
 import contextlib
@@ -18,11 +19,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file
+from sybline.storage.checkpoints.checkpoint_mirrors import CheckpointMirrors
 from sybline.storage.checkpoints.checkpoint_store import LoadState, stale_files
-from sybline.storage.errors import CorruptData
+from sybline.storage.errors import CorruptData, ForeignData, read_errors_as_corruption
 from sybline.storage.files import (
     NO_SPACE,
     File,
@@ -37,14 +40,17 @@ from sybline.storage.generation import RecoveredGeneration, list_generation, rec
 from sybline.storage.identity import (
     ExpectedOwner,
     Identity,
+    check_identity,
     generate_member_id,
-    load_identity,
     read_identity,
     save_identity,
 )
 from sybline.storage.log.segment import Segment, SegmentHeader, segment_name
 from sybline.storage.log.segment_writer import create_segment, repair_active_segment
-from sybline.storage.vote import TermAndVote, VoteFile, load_vote
+from sybline.storage.mirrors import mirror_of
+from sybline.storage.vote import TermAndVote, VoteFile, load_vote, read_vote_owner
+
+log = structlog.get_logger(__name__)
 
 GENERATION_PREFIX = "gen-"
 STAGING_NAME = "restoring"  # see restore.py
@@ -72,9 +78,12 @@ class DataDirectory:
         self.root = root
         self.identity = identity
         self._lock = lock
+        self.restored: list[Path] = []  # the files that this start has restored from other local files
 
     @classmethod
-    def open(cls, files: Files, root: Path, expected: ExpectedOwner, segment_bytes: int) -> "DataDirectory":
+    def open(
+        cls, files: Files, root: Path, expected: ExpectedOwner, segment_bytes: int, *, restores_identity: bool = False
+    ) -> "DataDirectory":
         """Lock the directory and check that it belongs to this member. Initialise it if it is new.
 
         Raises:
@@ -85,8 +94,10 @@ class DataDirectory:
         with contextlib.ExitStack() as undo:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
-            identity = _load_or_generate_identity(files, root, expected)
-            directory = cls(files, root, identity, lock)
+            is_restored = restores_identity and _restore_identity(files, root, expected)
+            directory = cls(files, root, _load_or_generate_identity(files, root, expected), lock)
+            if is_restored:
+                directory.record_restored(root / "IDENTITY")
             directory._initialise_if_new(expected.first, segment_bytes)
             undo.pop_all()
         return directory
@@ -120,6 +131,16 @@ class DataDirectory:
         """Return the path of the vote file."""
         return self.group / "VOTE"
 
+    @property
+    def members_path(self) -> Path:
+        """Return the path of the file with the initial configuration."""
+        return self.group / "MEMBERS"
+
+    def record_restored(self, path: Path) -> None:
+        """Log and count a damaged or missing file that this start has restored."""
+        self.restored.append(path)
+        log.warning("file_restored", file=str(path))
+
     def generation(self, number: int) -> Path:
         """Return the directory of a generation."""
         return self.group / generation_name(number)
@@ -141,16 +162,17 @@ class DataDirectory:
         Raises:
             CorruptData: the file is damaged.
         """
-        return self._load_configuration(self.group / "MEMBERS")
+        return self._load_configuration(self.members_path)
 
-    def save_first_configuration(self, configuration: Configuration) -> None:
-        """Replace a damaged `MEMBERS`."""
-        _save_configuration(self.files, self.group / "MEMBERS", configuration)
+    def save_first_configuration(self, configuration: Configuration, *, to_mirror: bool = False) -> None:
+        """Replace a damaged `MEMBERS`, or write its mirror."""
+        _save_configuration(self.files, mirror_of(self.members_path) if to_mirror else self.members_path, configuration)
 
     def load_peers(self) -> Configuration:
         """Return the saved copy of the committed configuration, or NO_MEMBERS if it is missing or damaged."""
         try:
-            return self._load_configuration(self.group / "PEERS")
+            with read_errors_as_corruption(self.group / "PEERS"):
+                return self._load_configuration(self.group / "PEERS")
         except CorruptData:
             return NO_MEMBERS
 
@@ -190,7 +212,8 @@ class DataDirectory:
             CorruptData: the file is missing or damaged.
         """
         path = self.group / name
-        fields = load_fields(self.files, path)
+        with read_errors_as_corruption(path):
+            fields = load_fields(self.files, path)
         generation, last_segment = fields.get("generation"), fields.get("last_segment")
         if not isinstance(generation, int) or not isinstance(last_segment, int):
             raise CorruptData(path, 0, "the fields `generation` and `last_segment` must be integers")
@@ -236,7 +259,7 @@ class DataDirectory:
         self._check_vote_file_exists()
 
     def _check_vote_file_exists(self) -> None:
-        if not self.files.exists(self.vote_path):
+        if not (self.files.exists(self.vote_path) or self.files.exists(mirror_of(self.vote_path))):
             raise CorruptData(self.vote_path, 0, "the Raft vote file is missing")
 
     def _reject_foreign_files(self, unfinished: str) -> None:
@@ -287,14 +310,30 @@ def create_group_files(
 
 def is_initialised(root: Path) -> bool:
     """Return whether a member has used the directory before. This is only a hint; `DataDirectory.open` checks it."""
-    return (root / "IDENTITY").exists()
+    return (root / "IDENTITY").exists() or ((root / "group-0").exists() and not (root / STAGING_NAME).exists())
+
+
+def _restore_identity(files: Files, root: Path, expected: ExpectedOwner) -> bool:
+    """Rewrite a damaged or missing IDENTITY from the vote file, which names its owner. Return whether it did so."""
+    path = root / "IDENTITY"
+    try:
+        with read_errors_as_corruption(path):
+            read_identity(files, path)
+    except ForeignData:
+        raise
+    except CorruptData:
+        owner = read_vote_owner(files, root / "group-0/VOTE", expected.cluster_id)
+        if owner is not None and not files.exists(root / STAGING_NAME):  # An unfinished restore has no IDENTITY yet.
+            save_identity(files, path, check_identity(owner, path, expected))
+            return True
+    return False
 
 
 def _load_or_generate_identity(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
     """Return the owner of the directory. A new directory gets the configured member id, or a random one."""
     path = root / "IDENTITY"
     if files.exists(path):
-        return load_identity(files, path, expected)
+        return check_identity(read_identity(files, path), path, expected)
     member = generate_member_id(files) if expected.member is None else expected.member
     return Identity(expected.cluster_id, member)
 
@@ -374,7 +413,9 @@ def prepare_for_writing(place: DataDirectory, contents: VerifiedContents) -> Fil
     place.remove_leftovers(current.generation)
     path = place.generation(current.generation)
     names = list_generation(place.files, path)
-    stale = stale_files(recovered.checkpoint, names.checkpoints)
+    stale = stale_files(recovered.checkpoint, [*names.mirrors, *names.checkpoints])
+    mirrors = CheckpointMirrors(place.files, path, place.identity.file_owner, recovered.checkpoint)
+    mirrors.remove_outdated_root(recovered.checkpoint)
     for name in (*names.leftovers, *recovered.stale, *stale):
         place.files.remove(path / name)
     # After a kill, names may be visible that are not durable yet.

@@ -18,6 +18,7 @@ from sybline.storage.errors import CorruptData
 from sybline.storage.files import ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import RECORD_BYTES, payload_bytes_at, scan_records
+from sybline.storage.mirrors import original_of
 
 _READ_BYTES_MIN: Final = 4096  # A smaller page still takes one read of the device.
 
@@ -46,12 +47,13 @@ def check_in_steps(
     files: ReadableFiles, path: Path, length: int, owner: FileOwner, checkpoint: CheckpointInfo
 ) -> Iterator[FileCheckStep]:
     """Like `check_file`, in steps of about SCRUB_STEP_BYTES. No file is open between two steps."""
-    pages = next((each for each in checkpoint.files if page_file_name(each.number) == path.name), None)
+    original = original_of(path).name
+    pages = next((each for each in checkpoint.files if page_file_name(each.number) == original), None)
     if pages is not None:
         page_file = PageFile(files, path, owner, pages)
         page_file.close()
         yield from _check_pages(files, page_file)
-    elif parse_checkpoint_name(path.name) is not None:
+    elif parse_checkpoint_name(original) is not None:
         load_root_file(files, path, owner)
     elif (name := parse_record_file_name(path.name)) is not None:
         yield from _check_records(files, path, length, owner, name)

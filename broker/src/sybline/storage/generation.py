@@ -46,6 +46,7 @@ from sybline.storage.log.segment import (
     parse_segment_name,
     segment_name,
 )
+from sybline.storage.mirrors import MIRROR_PREFIX
 
 # An empty file while the log is being recovered. Release 0.5.0, which would ignore the vote floor, rejects it.
 RECOVERING_NAME = "RECOVERING"
@@ -60,6 +61,7 @@ class GenerationNames:
     cold: list[ColdFileName]  # rewritten files
     sidecars: list[ColdFileName]  # the names of the files that the sidecars belong to
     leftovers: list[str]  # files of unfinished work
+    mirrors: list[str]  # of root and page files
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,12 +107,14 @@ def classify_file_names(path: Path, names: Iterable[str]) -> GenerationNames:
     Raises:
         ForeignData: there is an unknown file.
     """
-    segments, checkpoints, leftovers, cold, sidecars = [], [], [], [], []
+    segments, checkpoints, leftovers, cold, sidecars, mirrors = [], [], [], [], [], []
     for name in names:
         if (sequence := parse_segment_name(name)) is not None:
             segments.append(sequence)
         elif is_checkpoint_file(name):
             checkpoints.append(name)
+        elif is_checkpoint_file(name.removeprefix(MIRROR_PREFIX)):
+            mirrors.append(name)
         elif (rewritten := parse_cold_name(name)) is not None:
             cold.append(rewritten)
         elif (owner := parse_sidecar_name(name)) is not None:
@@ -119,7 +123,7 @@ def classify_file_names(path: Path, names: Iterable[str]) -> GenerationNames:
             leftovers.append(name)
         elif name != RECOVERING_NAME:
             raise ForeignData(path / name, 0, "unexpected file in the log directory", "Move it away.")
-    return GenerationNames(sorted(segments), checkpoints, cold, sidecars, leftovers)
+    return GenerationNames(sorted(segments), checkpoints, cold, sidecars, leftovers, mirrors)
 
 
 def recover_generation(

@@ -62,13 +62,12 @@ def save_identity(files: Files, path: Path, identity: Identity) -> None:
     save_fields(files, path, {"cluster": identity.cluster_id, "member": identity.member})
 
 
-def load_identity(files: Files, path: Path, expected: ExpectedOwner) -> Identity:
-    """Load and check the directory's identity. A randomly generated member id overrides the configured one.
+def check_identity(found: Identity, path: Path, expected: ExpectedOwner) -> Identity:
+    """Check and return the directory's identity. A randomly generated member id overrides the configured one.
 
     Raises:
-        CorruptData: the file is damaged, or names another cluster or member than expected.
+        CorruptData: it names another cluster or member than expected.
     """
-    found = read_identity(files, path)
     cluster, member = found.cluster_id, found.member
     is_drawn = member >= limits.DRAWN_MEMBER_ID_MIN
     if cluster != expected.cluster_id or (expected.member not in (None, member) and not is_drawn):

@@ -12,6 +12,7 @@ docs/internals/storage.md.
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
@@ -32,6 +33,7 @@ from sybline.storage.installation import Installation, SnapshotAnnouncement
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segmented_log import JournalOptions, SyncBatch
+from sybline.storage.mirrors import mirror_of
 from sybline.storage.salvage.startup import DamagePolicy, Startup
 from sybline.storage.salvage.store import QuarantinedLogs
 from sybline.storage.snapshot import Snapshot, VerifiedLogDirectory, describe_snapshot
@@ -94,12 +96,20 @@ class Journal(CheckpointedLog):
         """
         options = options or JournalOptions()
         expected = ExpectedOwner(cluster_id, member, first)
-        place = DataDirectory.open(files or RealFiles(), Path(directory), expected, options.segment_bytes)
+        place = DataDirectory.open(
+            files or RealFiles(),
+            Path(directory),
+            expected,
+            options.segment_bytes,
+            restores_identity=on_damage is not DamagePolicy.REJECT,
+        )
         with contextlib.ExitStack() as undo:
             undo.callback(place.close)
             # First: `verify_contents` must compare the log with a vote that is definitely durable.
             vote = VoteFile.open(place.files, place.vote_path, place.identity)
             undo.callback(vote.close)
+            for path in vote.restored:
+                place.record_restored(path)
             salvage = QuarantinedLogs(place)
             startup = Startup(
                 place,
@@ -167,14 +177,31 @@ class Journal(CheckpointedLog):
             self._rewrite_in_new_segment(entries)
 
     def control_files(self) -> dict[Path, Callable[[], None]]:
-        """Map the paths of IDENTITY, MEMBERS, CURRENT and VOTE to functions that rewrite them from memory."""
-        place, files = self._directory, self._files
-        return {
-            place.root / "IDENTITY": lambda: save_identity(files, place.root / "IDENTITY", place.identity),
-            place.group / "MEMBERS": lambda: place.save_first_configuration(self.first_configuration),
+        """Map IDENTITY, MEMBERS, CURRENT, VOTE and their mirrors to functions that rewrite them from memory."""
+        place = self._directory
+        found: dict[Path, Callable[[], None]] = {
+            place.root / "IDENTITY": partial(save_identity, self._files, place.root / "IDENTITY", place.identity),
+            place.members_path: partial(place.save_first_configuration, self.first_configuration),
             place.group / "CURRENT": self._rewrite_generation_pointer,
-            place.vote_path: lambda: self._vote.rewrite(files),
+            **{path: partial(self._vote.rewrite, path) for path in self._vote.paths},
         }
+        if self.has_control_file_mirrors:
+            found[mirror_of(place.members_path)] = self.write_members_mirror
+        return found
+
+    @property
+    def has_control_file_mirrors(self) -> bool:
+        """Return whether VOTE and MEMBERS have mirrors."""
+        return len(self._vote.paths) > 1
+
+    def write_members_mirror(self) -> None:
+        """Write the mirror of MEMBERS. Any thread may call this."""
+        self._directory.save_first_configuration(self.first_configuration, to_mirror=True)
+
+    def write_vote_mirror(self) -> None:
+        """Write the mirror of VOTE, after that of MEMBERS. This runs on the loop, so that no vote comes in between."""
+        with self.limit_sync():
+            self._vote.rewrite(mirror_of(self._directory.vote_path))
 
     def _rewrite_generation_pointer(self) -> None:
         self.sync()  # A write in progress may be starting a segment.

@@ -1,19 +1,22 @@
 """Term, vote and cluster UID on disk, in two slots with a checksum and a sequence number.
 
-The slots are written one after the other, so one of them is complete and durable at any moment. When `save` has
-returned, both are equal, so one damaged slot loses nothing. The file never grows, so a member can vote on a full disk.
+A vote is written in two steps, so one copy is complete and durable at any moment: first the file and then its mirror,
+or, without a mirror, one slot after the other. When `save` has returned, all slots are equal, so one intact slot is
+enough. The files never grow, so a member can vote on a full disk.
 """
 
 import contextlib
 import struct
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.storage.errors import CorruptData, check_format_version
+from sybline.storage.errors import DAMAGE_ERRORS, CorruptData, check_format_version
 from sybline.storage.files import File, Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import Identity
+from sybline.storage.mirrors import mirror_of
 
 MAGIC = b"SYBLVOTE"
 FORMAT_VERSION = 1
@@ -31,15 +34,19 @@ class TermAndVote:
     cluster_uid: int = 0  # 0 if, as far as the member knows, its cluster has not formed yet
 
 
-class VoteFile:
-    """The open vote file of one member and group."""
+_Slot = tuple[int, TermAndVote]  # the sequence number and the content
 
-    def __init__(self, file: File, path: Path, identity: Identity, number: int, vote: TermAndVote) -> None:
-        self._file = file
-        self._path = path
+
+class VoteFile:
+    """The open vote file of one member and group, and its mirror if it has one."""
+
+    def __init__(self, files: Files, identity: Identity, number: int, vote: TermAndVote) -> None:
+        self._files = files
         self._identity = identity
         self._number = number
         self.vote = vote
+        self._copies: dict[Path, File] = {}
+        self.restored: list[Path] = []  # the copies that had no intact slot when they were opened
 
     @staticmethod
     def create(files: Files, path: Path, identity: Identity, cluster_uid: int = 0, term: int = 0) -> None:
@@ -49,25 +56,34 @@ class VoteFile:
 
     @classmethod
     def open(cls, files: Files, path: Path, identity: Identity) -> "VoteFile":
-        """Read the newest valid slot and write it to both slots again.
+        """Read the newest valid slot and write it to all slots again.
 
         Raises:
-            CorruptData: both slots are damaged, or the file belongs to another member.
+            CorruptData: all slots are damaged, or a file belongs to another member.
         """
-        file = files.open(path, writable=True)
+        slots = _load_slots(files, path, identity)
+        newest = _newest_valid_slot(list(slots.values()), path)
+        opened = cls(files, identity, *newest)
         with contextlib.ExitStack() as undo:
-            undo.callback(file.close)
-            slots = [_load_slot(file, path, identity, number) for number in (0, 1)]
-            number, vote = _newest_valid_slot(slots, path)
-            opened = cls(file, path, identity, number, vote)
-            # After a failed sync the newest slot may be in the page cache only. So write it again first, while the
-            # other slot is still durable. If one slot is damaged, write that one first, because the other one is the
-            # durable one.
-            first = slots.index(None) if None in slots else slots.index((number, vote))
-            opened._write(first)
-            opened._write(1 - first)
+            undo.callback(opened.close)
+            for copy in _copies_of(files, path):
+                if (copy, 0) in slots and (copy, 1) in slots:
+                    opened._copies[copy] = files.open(copy, writable=True)
+                else:  # An unreadable block cannot be overwritten in part.
+                    opened.rewrite(copy)
+                if not (slots.get((copy, 0)) or slots.get((copy, 1))):
+                    opened.restored.append(copy)
+            # Damaged slots come first, because another one is the durable one. After a failed sync the newest slot may
+            # be in the page cache only, so it comes next, while an older slot is still durable.
+            for copy, slot in sorted(slots, key=lambda each: (slots[each] is not None, slots[each] != newest)):
+                opened._write(copy, slot)
             undo.pop_all()
         return opened
+
+    @property
+    def paths(self) -> list[Path]:
+        """Return the paths of the file and its mirror."""
+        return list(self._copies)
 
     def save(self, vote: TermAndVote) -> None:
         """Store a new term, vote or cluster durably.
@@ -77,52 +93,94 @@ class VoteFile:
         """
         self._number += 1
         self.vote = vote
-        self._write(0)
-        self._write(1)
+        if len(self._copies) > 1:
+            for copy in self._copies:
+                self._write(copy, 0, 1)
+        else:
+            for slot in (0, 1):
+                self._write(self.paths[0], slot)
 
-    def rewrite(self, files: Files) -> None:
-        """Rewrite a damaged or missing vote file from memory."""
+    def rewrite(self, copy: Path) -> None:
+        """Write the file or its mirror from memory, and keep it up to date from now on."""
         slot = _encode(self._identity, self._number, self.vote).ljust(SLOT_BYTES, b"\0")
-        replace_file(files, self._path, [slot, slot])
-        self._file.close()
-        self._file = files.open(self._path, writable=True)
+        try:
+            replace_file(self._files, copy, [slot, slot])
+        finally:  # A full disk may fail the sync after the rename. The new file must not miss later votes.
+            if self._files.exists(copy):
+                if copy in self._copies:
+                    self._copies[copy].close()
+                self._copies[copy] = self._files.open(copy, writable=True)
 
-    def _write(self, slot: int) -> None:
-        data = _encode(self._identity, self._number, self.vote)
-        self._file.write_at(slot * SLOT_BYTES, [data])
-        self._file.sync()
+    def _write(self, copy: Path, *slots: int) -> None:
+        file, data = self._copies[copy], _encode(self._identity, self._number, self.vote)
+        for slot in slots:
+            file.write_at(slot * SLOT_BYTES, [data])
+        file.sync()
 
     def close(self) -> None:
-        """Release the file."""
-        self._file.close()
+        """Release the files."""
+        for file in self._copies.values():
+            file.close()
 
 
 def load_vote(files: Files, path: Path, identity: Identity) -> TermAndVote:
-    """Return the content of a vote file. Nothing is written.
+    """Return the newest vote in a vote file and its mirror. Nothing is written.
 
     Raises:
         CorruptData: as `VoteFile.open`.
     """
-    with contextlib.closing(files.open(path)) as file:
-        slots = [_load_slot(file, path, identity, number) for number in (0, 1)]
-    return _newest_valid_slot(slots, path)[1]
+    return _newest_valid_slot(list(_load_slots(files, path, identity).values()), path)[1]
+
+
+def read_vote_owner(files: Files, path: Path, cluster_id: str) -> Identity | None:
+    """Return the member that a vote file belongs to, or None if it has no intact slot of this cluster."""
+    for data in _read_slots(files, path).values():
+        if (fields := _unpack(data)) is not None:
+            _, _, cluster, group, member, *_ = fields
+            owner = Identity(cluster_id, member, group)
+            return owner if owner.cluster_hash == cluster else None
+    return None
+
+
+def _copies_of(files: Files, path: Path) -> list[Path]:
+    return [path, mirror_of(path)] if files.exists(mirror_of(path)) else [path]
+
+
+def _read_slots(files: Files, path: Path) -> dict[tuple[Path, int], bytes]:
+    """Return the bytes of each readable slot, by file and position. Without a mirror, a read error is raised."""
+    found, copies = {}, _copies_of(files, path)
+    for copy in filter(files.exists, copies):
+        for slot in (0, 1):
+            try:
+                with contextlib.closing(files.open(copy)) as file:
+                    found[copy, slot] = _read_slot(file, slot)
+            except OSError as error:
+                if error.errno not in DAMAGE_ERRORS or len(copies) == 1:
+                    raise
+    return found
+
+
+def _load_slots(files: Files, path: Path, identity: Identity) -> dict[tuple[Path, int], _Slot | None]:
+    return {
+        (copy, slot): _decode(data, copy, identity, slot) for (copy, slot), data in _read_slots(files, path).items()
+    }
 
 
 def verify_vote(files: ReadableFiles, path: Path, identity: Identity) -> None:
     """Raise CorruptData unless both slots are intact."""
     with contextlib.closing(files.open(path)) as file:
         for slot in (0, 1):
-            if _load_slot(file, path, identity, slot) is None:
+            if _decode(_read_slot(file, slot), path, identity, slot) is None:
                 raise CorruptData(path, slot * SLOT_BYTES, "one copy of the term and vote is damaged")
 
 
-def _newest_valid_slot(slots: list[tuple[int, TermAndVote] | None], path: Path) -> tuple[int, TermAndVote]:
+def _newest_valid_slot(slots: list[_Slot | None], path: Path) -> _Slot:
     sound = [slot for slot in slots if slot is not None]
     if not sound:
-        raise CorruptData(path, 0, "both copies of the term and vote are damaged")
+        raise CorruptData(path, 0, "all copies of the term and vote are damaged")
     number, vote = max(sound, key=lambda slot: slot[0])
     if any(slot[0] == number and slot[1] != vote for slot in sound):
-        raise CorruptData(path, 0, "the two copies of the term and vote contradict each other")
+        raise CorruptData(path, 0, "two copies of the term and vote contradict each other")
     return number, vote
 
 
@@ -141,16 +199,22 @@ def _encode(identity: Identity, number: int, vote: TermAndVote) -> bytes:
     return data + _CRC.pack(crc32(data))
 
 
-def _load_slot(file: ReadableFile, path: Path, identity: Identity, slot: int) -> tuple[int, TermAndVote] | None:
+def _read_slot(file: ReadableFile, slot: int) -> bytes:
+    return file.read_at(slot * SLOT_BYTES, _SLOT.size + _CRC.size)
+
+
+def _unpack(data: bytes) -> tuple[Any, ...] | None:
+    """Return the fields of a slot, or None if it is damaged."""
+    is_intact = data.startswith(MAGIC) and data[_SLOT.size :] == _CRC.pack(crc32(data[: _SLOT.size]))
+    return _SLOT.unpack_from(data) if is_intact else None
+
+
+def _decode(data: bytes, path: Path, identity: Identity, slot: int) -> _Slot | None:
     """Return a slot's sequence number and vote, or None if the slot is damaged."""
+    if (fields := _unpack(data)) is None:
+        return None
     offset = slot * SLOT_BYTES
-    data = file.read_at(offset, _SLOT.size + _CRC.size)
-    if len(data) < _SLOT.size + _CRC.size:
-        return None
-    magic, version, cluster, group, member, number, term, vote, uid = _SLOT.unpack_from(data)
-    (crc,) = _CRC.unpack_from(data, _SLOT.size)
-    if magic != MAGIC or crc32(data[: _SLOT.size]) != crc:
-        return None
+    _, version, cluster, group, member, number, term, vote, uid = fields
     check_format_version(path, offset, version, known=FORMAT_VERSION)
     if (cluster, group, member) != (identity.cluster_hash, identity.group, identity.member):
         raise CorruptData(

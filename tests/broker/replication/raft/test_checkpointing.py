@@ -33,6 +33,7 @@ class ConsumedState(ReplicatedState):
     def __init__(self, size: int) -> None:
         self._size = size
 
+    version = 1
     wants_checkpoint = False
 
     def begin_checkpoint(self, _first_page: int) -> RootOnlyCapture:

@@ -153,7 +153,7 @@ def test_inspection_rejects_a_stale_corrupt_or_missing_vote_file(
     with pytest.raises(CorruptData, match="older than the log"):
         read(disk.files, directory(1))
     disk.files.poke(path, bytes(len(older)))
-    with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
+    with pytest.raises(CorruptData, match="all copies of the term and vote are damaged"):
         read(disk.files, directory(1))
     disk.files.remove(path)
     with pytest.raises(CorruptData, match="missing"):

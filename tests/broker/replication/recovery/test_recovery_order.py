@@ -128,7 +128,7 @@ def test_recovery_fails_if_the_vote_file_is_corrupt() -> None:
     files = stored()
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
-    with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
+    with pytest.raises(CorruptData, match="all copies of the term and vote are damaged"):
         execute_recovery_request(ORDER, files, DATA, options=OPTIONS)
 
 

@@ -7,10 +7,14 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline.membership.configuration import static_configuration, with_learner
-from sybline.storage.journal import COMMAND, CorruptData, Entry, Journal
+from sybline.storage.journal import COMMAND, NO_OP, CorruptData, DamagePolicy, Entry, Journal
+from sybline.storage.log import segment
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.runs import EntryRun, most_up_to_date_log
+from sybline.storage.salvage import startup
+from sybline.storage.salvage.remains import SalvagedGeneration
 from tests.simulation.disk import Crashed, SimulatedDisk
+from tests.simulation.mutation import Edit
 from tests.support.damaged_journal import ENTRIES, ROOT, files_of, flip_entry, flipped, start, stored_log
 
 GROUP = ROOT / "group-0"
@@ -47,8 +51,8 @@ def test_log_corruption_never_lowers_the_last_log_term_and_index_used_for_voting
             disk.damage(path, damaged)
             journal = start(disk)
             assert position(journal) >= LAST, (path, damaged)
-            is_flip_beside_the_seed = damaged and len(damaged) == len(data) and damaged[70:74] == data[70:74]
-            assert len(kept(journal)) >= (9 if is_flip_beside_the_seed else 6), (path, damaged)
+            is_flip = damaged and len(damaged) == len(data)
+            assert len(kept(journal)) >= (9 if is_flip else 6), (path, damaged)
 
 
 def test_power_loss_during_log_salvage_keeps_intact_entries_and_the_last_term_and_index_used_for_voting() -> None:
@@ -141,3 +145,81 @@ def test_salvaged_entry_ranges_of_two_terms_are_joined_only_if_the_previous_log_
         EntryRun(1, 1, 6, 0),
         EntryRun(3, 7, 8, 1),
     ]
+
+
+def test_segment_with_a_zeroed_header_keeps_all_its_entries() -> None:
+    disk = stored_log(voters=1)
+    path, data = min(files_of(disk).items())
+    disk.poke(path, bytes(78) + data[78:])
+    assert kept(start(disk)) == list(range(1, 11))
+
+
+def test_logs_are_joined_if_one_lacks_the_last_entry_of_a_term_and_the_other_the_next_entry() -> None:
+    runs = []
+    for index in (5, 6):
+        disk = stored_log()
+        flip_entry(disk, index)
+        runs += start(disk).salvage.runs
+    assert most_up_to_date_log(NO_ENTRY, runs)[-1].end == LAST
+
+
+def test_flipped_term_of_a_damaged_record_does_not_join_the_log_with_a_replaced_entry() -> None:
+    disk = stored_log()
+    journal = start(disk)
+    journal.set_vote(3, None)
+    journal.append([Entry(11, 3, NO_OP, b"<first>"), Entry(12, 3, COMMAND, b"second")])
+    journal.sync()
+    journal.close()
+    path, data = max(files_of(disk).items())
+    term_at = data.index(b"<first>") - 8
+    disk.poke(path, data[:term_at] + b"\x02" + data[term_at + 1 :])
+    assert start(disk).salvage.runs[-1] == EntryRun(3, 12, 12, term_before=None)
+
+
+def test_member_with_a_damaged_pointer_during_a_snapshot_votes_for_no_log_of_its_term() -> None:
+    disk = stored_log()
+    disk.make_directory(GROUP / "gen-0000000002")
+    disk.damage(GROUP / "CURRENT", None)
+    journal = start(disk)
+    assert kept(journal) == list(range(1, 11))
+    assert journal.salvage.floor > EntryId(term=2, log_index=10**9)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "member", "is_restoring"), [("other", 1, False), ("test", 2, False), ("test", 1, True)]
+)
+def test_missing_identity_is_not_restored_for_another_owner_or_an_unfinished_restore(cluster, member, is_restoring):
+    disk = stored_log()
+    disk.damage(ROOT / "IDENTITY", None)
+    if is_restoring:
+        disk.make_directory(ROOT / "restoring")
+    with pytest.raises(CorruptData, match="IDENTITY"):
+        Journal.open(ROOT, cluster_id=cluster, member=member, files=disk, on_damage=DamagePolicy.RECOVER)
+    assert not disk.exists(ROOT / "IDENTITY")
+
+
+@pytest.mark.parametrize(
+    ("edit", "test"),
+    [
+        (
+            Edit(segment, "recover_seed", "return derived", "pass"),
+            test_segment_with_a_zeroed_header_keeps_all_its_entries,
+        ),
+        (
+            Edit(SalvagedGeneration, "_identify_damaged_entry", "== expected", "is None"),
+            test_logs_are_joined_if_one_lacks_the_last_entry_of_a_term_and_the_other_the_next_entry,
+        ),
+        (
+            Edit(SalvagedGeneration, "_identify_damaged_entry", "[1:] == expected", "[4:] == expected[3:]"),
+            test_flipped_term_of_a_damaged_record_does_not_join_the_log_with_a_replaced_entry,
+        ),
+        (
+            Edit(startup, "_find_generation", "announced.generation == max(numbers)", "True"),
+            test_member_with_a_damaged_pointer_during_a_snapshot_votes_for_no_log_of_its_term,
+        ),
+    ],
+    ids=lambda each: getattr(each, "function", ""),
+)
+def test_mutation_of_each_salvage_rule_is_detected(edit, test):
+    with edit.applied(), pytest.raises((AssertionError, CorruptData)):
+        test()

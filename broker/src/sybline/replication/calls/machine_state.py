@@ -132,6 +132,11 @@ class MachineState(ReplicatedState):
         self.is_mid_entry, self.applying_index = False, None
 
     @property
+    def version(self) -> int:
+        """Return the state version, which also decides the disk format."""
+        return self.machine.version
+
+    @property
     def wants_checkpoint(self) -> bool:
         """Return whether the state's version is newer than that of the last checkpoint.
 

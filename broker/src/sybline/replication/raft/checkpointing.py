@@ -16,6 +16,7 @@ from sybline.replication.raft.core import NodeListener, RaftCore
 from sybline.replication.raft.progress import Progress
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.upkeep import CompactionScheduler
+from sybline.state_machine import versions
 from sybline.storage.journal import CheckpointJob
 
 RETRY_S: Final = 5.0  # delay after a checkpoint hit a full disk; each attempt costs a capture of the state
@@ -150,6 +151,7 @@ class Checkpointing:
             configuration=configuration,
             keep_from=self._first_index_for_lagging_followers(index),
         )
+        job.writes_mirrors = self._state.version >= versions.MIRRORS
         self._write_slice(job)
 
     def _write_slice(self, job: CheckpointJob) -> None:

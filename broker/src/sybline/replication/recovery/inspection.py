@@ -16,6 +16,7 @@ from sybline.errors import FailStop
 from sybline.membership.configuration import Configuration, MemberInfo, UnknownConfiguration, decode_configuration
 from sybline.replication.calls.machine_state import verify_checkpoint_loads
 from sybline.replication.calls.stored_bodies import check_stored_bodies
+from sybline.storage.checkpoints.checkpoint_mirrors import CheckpointMirrors
 from sybline.storage.cold.cold_file import ColdFile, ColdFileName, verify_records
 from sybline.storage.data_directory import (
     GENERATION_PREFIX,
@@ -24,18 +25,20 @@ from sybline.storage.data_directory import (
     check_vote,
     verify_contents,
 )
-from sybline.storage.errors import REJOIN_ADVICE, REPAIR_ADVICE, CorruptData, ForeignData
-from sybline.storage.files import Files
+from sybline.storage.errors import REJOIN_ADVICE, REPAIR_ADVICE, CorruptData, ForeignData, read_errors_as_corruption
+from sybline.storage.file_check import check_file
+from sybline.storage.files import Files, load_fields
 from sybline.storage.generation import list_generation, verify_single_file
 from sybline.storage.identity import Identity
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.runs import EntryRun, merge_runs, most_up_to_date_log, runs_by_term
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
+from sybline.storage.mirrors import mirror_of, original_of
 from sybline.storage.salvage.last_write import LastWriteState, classify_tail
 from sybline.storage.salvage.startup import read_salvageable_generation
 from sybline.storage.salvage.store import QuarantinedLogs, highest_possibly_acked_entry, newest_configuration
-from sybline.storage.vote import load_vote
+from sybline.storage.vote import load_vote, verify_vote
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +209,7 @@ class Finding(Struct, frozen=True):
         # Replacing the member would throw away its intact records, which others may need.
         is_in_generation = any(part.startswith(GENERATION_PREFIX) for part in error.path.parts[-2:])
         can_heal = (
-            (is_in_generation or error.path.name in ("CURRENT", "MEMBERS"))
+            (is_in_generation or original_of(error.path).name in ("CURRENT", "IDENTITY", "MEMBERS", "VOTE"))
             and error.advice == REJOIN_ADVICE
             and not isinstance(error, ForeignData)
         )
@@ -300,6 +303,15 @@ def _startup_checks(files: Files, place: DataDirectory) -> Iterator[_Check]:
     yield partial(_verify_generation, place)  # it ends at the first fault, so the small files have checks of their own
     yield lambda: load_vote(files, place.vote_path, place.identity)
     yield place.load_first_configuration
+    if files.exists(mirror_of(place.vote_path)):
+        for path in (place.vote_path, mirror_of(place.vote_path)):
+            yield partial(_verify_vote_copy, place, path)
+        yield partial(load_fields, files, mirror_of(place.members_path))
+
+
+def _verify_vote_copy(place: DataDirectory, path: Path) -> None:
+    with read_errors_as_corruption(path):
+        verify_vote(place.files, path, place.identity)
 
 
 def _verify_generation(place: DataDirectory) -> None:
@@ -314,6 +326,9 @@ def _verify_generation(place: DataDirectory) -> None:
         raise CorruptData(path, 0, str(error), "Verify it with the version of Sybline that wrote it.") from error
     for cold in found.recovered.cold:
         verify_records(place.files, cold)  # Only the sidecar shows that a segment ends too early.
+    owner, checkpoint = place.identity.file_owner, found.recovered.checkpoint
+    for mirror, size in CheckpointMirrors(place.files, path, owner, checkpoint).sizes(checkpoint).items():
+        check_file(place.files, mirror, size, owner, checkpoint)
 
 
 def _verify_log(place: DataDirectory, tail: Segment) -> None:

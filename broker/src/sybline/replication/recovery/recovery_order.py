@@ -19,6 +19,7 @@ from sybline.documents.json_reader import parse_json
 from sybline.membership.configuration import Configuration, MemberNumber
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import Survivor, read_survivor
+from sybline.storage.errors import CorruptData
 from sybline.storage.files import Files
 from sybline.storage.identity import read_identity
 from sybline.storage.journal import JournalOptions
@@ -93,7 +94,11 @@ def execute_recovery_request(
     if not files.exists(identity):
         _log_ignored_request(order, "this disk is empty")
         return None
-    member = read_identity(files, identity).member
+    try:
+        member = read_identity(files, identity).member
+    except CorruptData:  # The start that follows restores the file, or fails.
+        _log_ignored_request(order, "the identity file is damaged")
+        return None
     if member != order.member:
         _log_ignored_request(order, f"it is for member {order.member}, this is member {member}")
         return None

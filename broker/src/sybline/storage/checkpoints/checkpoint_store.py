@@ -27,6 +27,7 @@ from sybline.storage.checkpoints.checkpoint import (
     parse_checkpoint_name,
     write_root_file,
 )
+from sybline.storage.checkpoints.checkpoint_mirrors import CheckpointMirrors
 from sybline.storage.checkpoints.page_files import (
     PageFile,
     PageFileInfo,
@@ -41,6 +42,7 @@ from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import EntryId
+from sybline.storage.mirrors import MIRROR_PREFIX
 
 log = structlog.get_logger(__name__)
 
@@ -95,9 +97,10 @@ def usable_checkpoint(
 
 
 def stale_files(info: CheckpointInfo, names: Iterable[str]) -> list[str]:
-    """Return the checkpoint files that the newest checkpoint does not need."""
+    """Return the checkpoint files and mirrors that the newest checkpoint does not need."""
     needed = {name for name, _ in info.names()}
-    return [name for name in names if is_checkpoint_file(name) and name not in needed]
+    originals = {name: name.removeprefix(MIRROR_PREFIX) for name in names}
+    return [name for name, original in originals.items() if is_checkpoint_file(original) and original not in needed]
 
 
 def load_saved_state(files: ReadableFiles, path: Path, owner: FileOwner, index: int) -> SavedState:
@@ -147,7 +150,8 @@ class CheckpointJob:
     slice_bytes: int
     term_ends: tuple[EntryId, ...]
     intact: dict[int, set[int]]  # `CheckpointStore.intact` when it began
-    damage: CorruptData | None = None  # what made it give up
+    writes_mirrors: bool = False
+    damage: CorruptData | None = None  # what it has found in older files
     batch: list[Page] = field(default_factory=list)  # collected, but not written yet
     written: list[PageFileInfo] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # of the page files that this job wrote
@@ -189,6 +193,7 @@ class CheckpointStore:
         self._owner = owner
         self._file_bytes = file_bytes
         self.newest = newest
+        self.mirrors = CheckpointMirrors(files, path, owner, newest)
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
         self._verified_file = 0  # the last one that `_verify_reused_files` has read
@@ -306,6 +311,13 @@ class CheckpointStore:
                 raise
             log.warning("checkpoint_postponed", index=job.index, error=str(error))
             self._roll_back(job)
+        if job.info is not None and job.writes_mirrors:
+            # This precedes `end`, which deletes the previous checkpoint and the log that follows it.
+            self.mirrors.remove_outdated_root(job.info)
+            try:
+                self.mirrors.write(job.info)
+            except CorruptData as error:
+                job.damage = error
 
     def _write(self, job: CheckpointJob, pages: list[Page]) -> None:
         if not pages:
@@ -441,6 +453,8 @@ class CheckpointStore:
     def _remove_stale_files(self) -> None:
         pinned = frozenset[str]().union(*self._pins)
         for name in self._stale:
-            if name not in pinned and self._files.exists(self._path / name):
-                self._files.remove(self._path / name)
+            if name not in pinned:
+                self.mirrors.remove(name)
+                if self._files.exists(self._path / name):
+                    self._files.remove(self._path / name)
         self._stale = [name for name in self._stale if name in pinned]

@@ -172,6 +172,17 @@ def payload_bytes_at(data: bytes, at: int) -> int:
     return int(RECORD.unpack_from(data, at)[1])
 
 
+def seed_of_empty_record(record: bytes) -> int:
+    """Return the seed with which a record without a payload passes its checksum, by running CRC-32 backwards."""
+    ones, polynomial = 0xFFFFFFFF, 0xEDB88320
+    state = int.from_bytes(record[:4], "little") ^ ones
+    for byte in reversed(record[4:]):
+        for _ in range(8):
+            state = (state ^ polynomial) << 1 | 1 if state >> 31 else state << 1
+        state ^= byte
+    return state ^ ones
+
+
 def scan_records(file: ReadableFile, *, seed: int, start: int, end: int, visit: Visit) -> int:
     """Call `visit` for each record between two offsets, and return where the valid records end.
 

@@ -12,6 +12,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import ReadableFile, parse_number_in_name
+from sybline.storage.log.records import RECORD_BYTES, scan_records, seed_of_empty_record
 
 MAGIC = b"SYBLLOG\n"
 FORMAT_VERSION = 1
@@ -115,8 +116,13 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     return header
 
 
-def unverified_seed(file: ReadableFile) -> int:
-    """Read the checksum seed from a damaged header. If the seed itself is damaged, no record will verify."""
+def recover_seed(file: ReadableFile) -> int:
+    """Return the checksum seed of a segment whose header is damaged. If the result is wrong, no record will verify."""
+    derived = seed_of_empty_record(file.read_at(HEADER_BYTES, RECORD_BYTES).ljust(RECORD_BYTES, b"\0"))
+    # Some seed fits any bytes, so only the next record confirms it.
+    end = scan_records(file, seed=derived, start=HEADER_BYTES, end=file.size(), visit=lambda *_: None)
+    if end > HEADER_BYTES + RECORD_BYTES:
+        return derived
     return int(_HEADER.unpack(file.read_at(0, _HEADER.size).ljust(_HEADER.size, b"\0"))[-1])
 
 

@@ -29,8 +29,10 @@ from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import (
     BATCH,
+    COMMAND,
     CONFIGURATION,
     ENTRY,
+    RECORD,
     RECORD_BYTES,
     TRUNC,
     Entry,
@@ -38,7 +40,7 @@ from sybline.storage.log.records import (
     scan_records,
 )
 from sybline.storage.log.runs import EntryRun
-from sybline.storage.log.segment import HEADER_BYTES, SegmentHeader, load_header, segment_name, unverified_seed
+from sybline.storage.log.segment import HEADER_BYTES, SegmentHeader, load_header, recover_seed, segment_name
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.salvage.last_write import LastWriteState, classify_last_write
 
@@ -197,7 +199,7 @@ class SalvagedGeneration:
 
     def _read_segment(self, file: ReadableFile, sequence: int) -> None:
         path, size, header = self.path / segment_name(sequence), file.size(), self._read_header(file, sequence)
-        seed = unverified_seed(file) if header is None else header.seed
+        seed = recover_seed(file) if header is None else header.seed
         self._previous, self.end = None, LogEnd.LOST
         if header is not None:
             self._record_last_entry(EntryId(header.term_before, header.first - 1))
@@ -216,7 +218,7 @@ class SalvagedGeneration:
         end = scan_records(file, seed=seed, start=HEADER_BYTES, end=size, visit=visit)
         while (start := find_record(file, seed=seed, start=end + 1, end=size)) is not None:
             if start - end > RECORD_BYTES:  # A smaller gap cannot hide both a truncation and an entry.
-                self._previous = None
+                self._previous = self._identify_damaged_entry(file, end, start)
             self.end = LogEnd.DAMAGED
             end = scan_records(file, seed=seed, start=start, end=size, visit=visit)
         last_write = classify_last_write(file, seed=seed, end=end)
@@ -225,6 +227,18 @@ class SalvagedGeneration:
             self.end = LogEnd.LOST
         elif last_write is not LastWriteState.COMPLETE and self.end is LogEnd.INTACT:
             self.end = LogEnd.DAMAGED if path in self.readable.unreadable else LogEnd.UNCERTAIN
+
+    def _identify_damaged_entry(self, file: ReadableFile, start: int, end: int) -> EntryId | None:
+        """Return the entry in a gap, if the gap is one command that continues the term of the entry before it.
+
+        The record's header is unverified, so all its fields must fit. No term begins with a command, so a flipped bit
+        in the term alone cannot make them fit.
+        """
+        if self._previous is None:
+            return None
+        term, index = self._previous.term, self._previous.log_index + 1
+        expected = (end - start - RECORD_BYTES, ENTRY, COMMAND, index, term)
+        return EntryId(term, index) if RECORD.unpack(file.read_at(start, RECORD_BYTES))[1:] == expected else None
 
     def _record_last_entry(self, entry: EntryId) -> None:
         self._previous, self.end = entry, LogEnd.INTACT

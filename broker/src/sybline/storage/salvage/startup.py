@@ -30,6 +30,7 @@ from sybline.storage.files import remove_tree
 from sybline.storage.generation import list_generation, recover_generation
 from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.runs import most_up_to_date_log
+from sybline.storage.salvage.from_mirrors import restore_members_file, restore_page_files, restore_root_file
 from sybline.storage.salvage.last_write import LastWriteState, classify_tail
 from sybline.storage.salvage.rebuild import rebuild_generation
 from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
@@ -76,11 +77,15 @@ def _find_generation(place: DataDirectory) -> CurrentGeneration:
     except ForeignData:
         raise
     except CorruptData:
+        with contextlib.suppress(CorruptData):
+            if (announced := place.read_generation_pointer("NEXT")).generation in numbers:
+                # A snapshot may have been installed since `NEXT` was written. The vote floor must then cover it.
+                is_newest = announced.generation == max(numbers)
+                return CurrentGeneration(
+                    announced.generation, announced.last_segment - 1 if is_newest else UNKNOWN_SEGMENT
+                )
         if len(numbers) != 1:
             raise
-        with contextlib.suppress(CorruptData):
-            if (announced := place.read_generation_pointer("NEXT")).generation == numbers[0]:
-                return CurrentGeneration(numbers[0], announced.last_segment - 1)
         return CurrentGeneration(numbers[0], UNKNOWN_SEGMENT)
     if numbers and current.generation not in numbers:
         raise CorruptData(
@@ -123,7 +128,7 @@ class Startup:
         self._salvage.is_enabled = True
         self._finish_interrupted_rebuild()
         try:
-            contents = verify_contents(self._place, self._load_state)
+            contents = self._restore_from_mirrors_and_verify()
         except ForeignData:
             raise
         except CorruptData as error:
@@ -141,6 +146,22 @@ class Startup:
             self._rebuild(damage, current, remains)
             return verify_contents(self._place, self._load_state)
         return self._reuse_restored_checkpoint(self._check_last_write(contents))
+
+    def _restore_from_mirrors_and_verify(self) -> VerifiedContents:
+        """Verify the directory. Page files are restored only after a finding, so that a start reads them only once."""
+        place = self._place
+        path = place.generation(_find_generation(place).generation)
+        restore_members_file(place)
+        checkpoint = restore_root_file(place, path)
+        try:
+            contents = verify_contents(place, self._load_state)
+        except CorruptData:
+            if not restore_page_files(place, path, checkpoint):
+                raise
+        else:
+            if not (contents.recovered.damage and restore_page_files(place, path, checkpoint)):
+                return contents
+        return verify_contents(place, self._load_state)
 
     def _reuse_restored_checkpoint(self, contents: VerifiedContents) -> VerifiedContents:
         """Adopt the checkpoint of a quarantined log directory if it is readable again and ahead of the current log.

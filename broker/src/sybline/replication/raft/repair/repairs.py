@@ -1,13 +1,14 @@
 """Repairs the damage recorded in `Journal.damage`, retrying in rounds until none is left.
 
-A round first rewrites damaged files from memory, which leaves only missing entries (holes). Then it fetches those from
-the peers. Progress is kept, so a later round repairs only what remains.
+A round first rewrites damaged files from memory or from their mirrors, which leaves only missing entries (holes). Then
+it fetches those from the peers. Progress is kept, so a later round repairs only what remains.
 """
 
 import contextlib
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import structlog
@@ -20,6 +21,7 @@ from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.messages import RepairReply, RepairRequest
 from sybline.replication.raft.repair.holes import MissingEntryRepair
+from sybline.replication.raft.repair.mirroring import restore_from_other_copy, write_missing_mirrors
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import BackgroundRoutine, Steps, in_thread, wait, yield_to_loop
 from sybline.replication.raft.repair.scrubber import Scrubber
@@ -59,9 +61,10 @@ class Repairs:
         self._checkpointing = checkpointing
         self.copies = PeerCopies(core, state, supports_repairs)
         self.scrubber = Scrubber(core, state, scrub_interval_s)
-        self._routines = [BackgroundRoutine(core, each, self._wake) for each in (self._run, self.scrubber.run)]
+        routines = self._run, self.scrubber.run, partial(write_missing_mirrors, core, state)
+        self._routines = [BackgroundRoutine(core, each, self._wake) for each in routines]
         self.due_s = -math.inf  # `step` has nothing to do before this time.
-        self.completed = 0
+        self.completed = len(core.journal.directory.restored)
         self.lost = LostData()
         self._unfilled = LostData()  # What the last round could not fetch, although a copy may exist.
 
@@ -202,10 +205,21 @@ class Repairs:
                 entries = journal.slice(applied, journal.last, journal.cold.segment_bytes)
                 if entries[-1].index == journal.last:
                     journal.roll_segment(entries)
+        yield from self._restore_mirrored_files()
         for info in checkpoints.damaged_page_files():
             checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact_pages, info))
         if 0 < journal.first_intact_index <= applied or checkpoints.intact:
             yield from self._write_checkpoint()
+
+    def _restore_mirrored_files(self) -> Steps[None]:
+        """Restore each damaged file that has an intact other copy, including those that are reported meanwhile."""
+        damaged = self._journal.damage.files
+        tried: set[Path] = set()
+        while path := next((each for each in damaged if each not in tried), None):
+            tried.add(path)
+            if (yield from restore_from_other_copy(self._journal, path)):
+                del damaged[path]
+                self._count_repairs(1, [path.name])
 
     def _stop_if_deadlocked(self) -> Steps[None]:
         """Stop the member if it is a leader whose repair cannot make progress.

@@ -26,6 +26,7 @@ from sybline.storage.errors import CorruptData, read_errors_as_corruption
 from sybline.storage.file_check import check_in_steps
 from sybline.storage.files import NO_SPACE, load_fields, save_fields
 from sybline.storage.log.segment_reader import SegmentReader
+from sybline.storage.mirrors import original_of
 from sybline.storage.vote import verify_vote
 
 log = structlog.get_logger(__name__)
@@ -108,7 +109,7 @@ class Scrubber:
     def _check_files_needed_at_startup(self) -> Steps[None]:
         journal = self._journal
         for path in journal.control_files():
-            is_vote = path == journal.directory.vote_path
+            is_vote = original_of(path) == journal.directory.vote_path
             check: Callable[..., object] = partial(verify_vote, identity=journal.identity) if is_vote else load_fields
             with self._report_damage(path):
                 yield from in_thread(partial(check, self._device, path))

@@ -1,0 +1,94 @@
+"""Writes the mirrors of a checkpoint's files, and restores either copy from the other (ADR-0043)."""
+
+import contextlib
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from sybline.storage.checkpoints.checkpoint import CheckpointInfo, checkpoint_name, load_root_file
+from sybline.storage.checkpoints.page_files import PageFile, page_file_name
+from sybline.storage.errors import CorruptData, read_errors_as_corruption
+from sybline.storage.files import NO_SPACE, Files
+from sybline.storage.identity import FileOwner
+from sybline.storage.mirrors import copy_verified, mirror_of, original_of
+
+log = structlog.get_logger(__name__)
+
+
+class CheckpointMirrors:
+    """The mirrors in one generation. `write` and `restore` may run in the file thread."""
+
+    def __init__(self, files: Files, path: Path, owner: FileOwner, newest: CheckpointInfo) -> None:
+        self._files = files
+        self._path = path
+        self._owner = owner
+        self._mirrored = {name for name, _ in newest.names() if files.exists(mirror_of(path / name))}
+
+    def sizes(self, info: CheckpointInfo) -> dict[Path, int]:
+        """Return the path and the size of each mirror that a checkpoint has."""
+        return {mirror_of(self._path / name): size for name, size in info.names() if name in self._mirrored}
+
+    def missing(self, info: CheckpointInfo) -> dict[str, int]:
+        """Return the name and the size of each file of a checkpoint that has no mirror."""
+        return {name: size for name, size in info.names() if name not in self._mirrored}
+
+    def write(self, info: CheckpointInfo) -> None:
+        """Write the missing mirrors, unless they would take the space that the next checkpoint needs.
+
+        Raises:
+            CorruptData: an original is damaged.
+        """
+        missing = self.missing(info)
+        if self._files.free_bytes(self._path) < sum(missing.values()) + info.total_bytes:
+            log.warning("mirrors_postponed", reason="the disk is nearly full")
+            return
+        try:
+            for name in missing:
+                path = self._path / name
+                copy_verified(self._files, path, mirror_of(path), partial(self.verify, info, name))
+                self._mirrored.add(name)
+        except OSError as error:
+            if error.errno not in NO_SPACE:
+                raise
+            log.warning("mirrors_postponed", reason=str(error))
+
+    def restore(self, info: CheckpointInfo, damaged: Path) -> bool:
+        """Replace a damaged original or mirror with the other copy. Return False if that one is not intact either."""
+        original = original_of(damaged)
+        source = mirror_of(original) if damaged == original else original
+        try:
+            copy_verified(self._files, source, damaged, partial(self.verify, info, original.name))
+        except CorruptData:
+            return False
+        return True
+
+    def verify(self, info: CheckpointInfo, name: str, path: Path) -> None:
+        """Raise CorruptData unless `path` is an intact copy of the checkpoint's file `name`."""
+        pages = next((each for each in info.files if page_file_name(each.number) == name), None)
+        with read_errors_as_corruption(path):
+            if pages is None:
+                load_root_file(self._files, path, self._owner)
+            else:
+                with contextlib.closing(PageFile(self._files, path, self._owner, pages)) as file:
+                    file.verify()
+
+    def remove(self, name: str) -> None:
+        """Remove the mirror of a file, if there is one."""
+        self._mirrored.discard(name)
+        if self._files.exists(mirror := mirror_of(self._path / name)):
+            self._files.remove(mirror)
+
+    def remove_outdated_root(self, info: CheckpointInfo) -> None:
+        """Durably remove the root file's mirror if it differs. A repair may rewrite the root file."""
+        name = checkpoint_name(info.index)
+        if not self._files.exists(mirror := mirror_of(self._path / name)):
+            return
+        try:
+            with read_errors_as_corruption(mirror):
+                if load_root_file(self._files, mirror, self._owner)[0] == info:
+                    return
+        except CorruptData as error:
+            log.warning("damaged_mirror_removed", file=str(mirror), reason=error.reason)
+        self.remove(name)
+        self._files.sync_directory(self._path)
