@@ -173,7 +173,7 @@ async def _published_until_fault(faulty: FaultyCluster, member: int) -> bool:
     return faulty.shims[member].control.faults > 0
 
 
-@pytest.mark.parametrize("only", [LOG, VOTE])
+@pytest.mark.parametrize("only", [LOG, "VOTE"])  # Without the slash, the mirror is unreadable too.
 async def test_a_file_that_cannot_be_read_fails_startup_and_is_reported(faulty: FaultyCluster, only: str) -> None:
     cluster = faulty.cluster
     follower = await cluster.wait_leader() % 3 + 1

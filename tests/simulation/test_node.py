@@ -30,6 +30,7 @@ def test_proposal_after_lost_leadership_is_rejected_but_not_as_overload() -> Non
 def test_checkpoint_backs_off_on_a_full_disk() -> None:
     stage = Stage(forgetful=(1,))
     stage.lead(1, 2, 3)
+    stage.finish_background(1)  # the mirrors of the control files
     for _ in range(60):
         stage.propose(1, 1)
         stage.exchange(1, 2)
@@ -52,6 +53,7 @@ def test_checkpoint_is_taken_once_the_total_time_spent_applying_entries_reaches_
     stage = Stage()
     stage.lead(1, 2, 3)
     node = stage.nodes[1]
+    stage.finish_background(1)  # the mirrors of the control files
     node.checkpointing.distance = replace(node.checkpointing.distance, work_s=0.2)
     apply = node.state.apply
 

@@ -147,16 +147,19 @@ def _copies_of(files: Files, path: Path) -> list[Path]:
 
 
 def _read_slots(files: Files, path: Path) -> dict[tuple[Path, int], bytes]:
-    """Return the bytes of each readable slot, by file and position. Without a mirror, a read error is raised."""
-    found, copies = {}, _copies_of(files, path)
-    for copy in filter(files.exists, copies):
+    """Return the bytes of each readable slot, by file and position. Raise a read error only if no slot is intact."""
+    found, errors = {}, []
+    for copy in filter(files.exists, (path, mirror_of(path))):
         for slot in (0, 1):
             try:
                 with contextlib.closing(files.open(copy)) as file:
                     found[copy, slot] = _read_slot(file, slot)
             except OSError as error:
-                if error.errno not in DAMAGE_ERRORS or len(copies) == 1:
+                if error.errno not in DAMAGE_ERRORS:
                     raise
+                errors.append(error)
+    if errors and not any(map(_unpack, found.values())):
+        raise errors[0]
     return found
 
 
