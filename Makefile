@@ -219,7 +219,7 @@ bench-catch-up: sync  ## what a member needs to join and to catch up, beside a p
 bench-commits: sync  ## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
 	$(BIN)/python -m tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
 
-bench-backups: sync  ## the time of a backup after the same change, with 1 GB and with 10 GB stored
+bench-backups: sync  ## the time of a backup that also deletes the oldest one, with 1 GB and with 10 GB stored (needs 23 GB)
 	$(BIN)/python -m tests.bench.frequent_backups
 
 bench-repair: sync  ## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)

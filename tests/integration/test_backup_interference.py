@@ -191,7 +191,7 @@ def test_pinning_a_backup_during_a_prune_either_preserves_it_or_fails(
 
 def test_prune_keeps_older_backups_if_the_newest_is_deleted_concurrently(site: Site) -> None:
     site.reset()
-    site.race("prune", "backup delete {3} --from", lambda each: each.key.endswith(".verified"))
+    site.race("prune", "backup delete {3} --from", lambda each: each.method == "PUT" and "/locks/" in each.key)
     assert [*site.check()] == [0, 1, 2]
 
 

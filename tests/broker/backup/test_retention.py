@@ -2,10 +2,12 @@
 
 import hashlib
 import os
+import random
 from pathlib import Path
 
 import pytest
 
+from sybline.backup import successors
 from sybline.backup.encryption import EncryptionKey, load_key
 from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import BackedUpFile, Manifest, decode_manifest, encode_manifest
@@ -25,13 +27,20 @@ def repository(tmp_path: Path) -> Repository:
 
 
 def add(
-    repository: Repository, index: int, *contents: bytes, uid: str = UID, time_s: int = 0, is_verified: bool = True
+    repository: Repository,
+    index: int,
+    *contents: bytes,
+    uid: str = UID,
+    time_s: int = 0,
+    is_verified: bool = True,
+    is_current: bool = False,
 ) -> Manifest:
+    """Store a backup. With `is_current`, it is as this release takes it, and otherwise as release 0.3.0 did."""
     chunks = tuple((hashlib.sha256(each).hexdigest(), len(each)) for each in contents)
     for (name, _), content in zip(chunks, contents, strict=True):
         repository.write_chunk(uid, name, content)
-    files = (BackedUpFile("log-0000000001", chunks),)
-    manifest = Manifest((time_s or index) * 1000, "orders", uid, 1, index, 1, 3, (), files)
+    files = (BackedUpFile("log-0000000001", chunks, "an id" if is_current else ""),)
+    manifest = Manifest((time_s or index) * 1000, "orders", uid, 1, index, 1, 3, (), files, is_checked=is_current)
     repository.save(manifest)
     if is_verified:
         repository.status_markers(uid).add(manifest.id, "verified")
@@ -80,7 +89,7 @@ def test_backup_is_retained_by_count_age_or_pin(repository: Repository, tmp_path
 def test_last_verified_backup_is_never_deleted(repository: Repository) -> None:
     add(repository, 1, b"one", is_verified=False)
     add(repository, 2, b"two", is_verified=False)
-    assert "none is known to restore" in prune(repository, 1).problems[-1]
+    assert "no newer one is known to restore" in prune(repository, 1).problems[-1]
     add(repository, 3, b"three")
     lost = add(repository, 4, b"four")
     repository.store.delete(repository.chunk_key(UID, next(lost.chunks())[0]))
@@ -98,6 +107,54 @@ def test_verified_backup_with_a_truncated_chunk_does_not_allow_pruning_older_one
     repository.store.put(repository.chunk_key(UID, name), b"tw")
     prune(repository, 1)
     assert indexes(repository) == [1, 2]
+
+
+def corrupt(repository: Repository, content: bytes) -> None:
+    repository.store.put(repository.chunk_key(UID, hashlib.sha256(content).hexdigest()), bytes(len(content)))
+
+
+def test_expiring_a_backup_reads_only_the_change_to_the_next_one_and_a_bounded_sample(
+    repository: Repository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    contents, read, read_chunk = [b"%02d" % number for number in range(20)], [], repository.read_chunk
+    for index in (10, 11, 20):
+        add(repository, index, *contents[:index], is_verified=False, is_current=True)
+    monkeypatch.setattr(successors, "_SAMPLE_BYTES", 4)
+    monkeypatch.setattr(repository, "read_chunk", lambda *args: read.append(data := read_chunk(*args)) or data)
+    assert (prune(repository, 2).problems, indexes(repository)) == ([], [11, 20])
+    assert contents[10] in read
+    assert 2 <= len(read) <= 3
+
+
+@pytest.mark.slow
+def test_pruning_leaves_a_restorable_backup_whichever_chunks_are_silently_corrupted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(successors, "_SAMPLE_BYTES", 0)
+    contents, deleted = [b"%d" % number for number in range(6)], 0
+    for seed in range(40):
+        rng, repository = random.Random(seed), Repository(DirectoryStore(tmp_path / str(seed)))
+        backups = {index: rng.sample(contents, 3) for index in range(1, 6)}
+        for index, own in backups.items():
+            add(repository, index, *own, is_verified=rng.random() < 0.5, is_current=True)
+        bad = rng.sample(contents, rng.randint(1, 2))
+        for content in bad:
+            corrupt(repository, content)
+        deleted += len(prune(repository, rng.randint(1, 2)).deleted)
+        restorable = [index for index, own in backups.items() if {*own}.isdisjoint(bad)]
+        assert {*restorable[-1:]} <= {*indexes(repository)}, f"seed {seed}"
+    assert deleted > 40
+
+
+def test_pruning_without_the_encryption_key_needs_a_newer_verified_backup(repository: Repository) -> None:
+    key = EncryptionKey(b"k" * 32)
+    for index in (1, 2):
+        files = (BackedUpFile("log-0000000001", (), "an id"),)
+        newest = Manifest(index, "orders", UID, 1, index, 1, 3, (), files, key_id=key.key_id, is_checked=True)
+        Repository(repository.store, key).save(newest)
+    assert "no encryption key was given" in prune(repository, 1).problems[0]
+    repository.status_markers(UID).add(newest.id, "verified")
+    assert (prune(repository, 1).problems, indexes(repository)) == ([], [2])
 
 
 def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
@@ -195,6 +252,6 @@ def test_pruning_keeps_the_requested_number_of_hourly_and_daily_backups(reposito
     ]
     for index, text in enumerate(times, 1):
         time_s = int(text[0]) * DAY_S + int(text[2:4]) * 3_600 + int(text[5:]) * 60
-        add(repository, index, time_s=time_s, is_verified=text == "1 08:00")
+        add(repository, index, time_s=time_s, is_verified=text == "1 08:00", is_current=True)
     assert main(["backup", "prune", "--from", str(tmp_path), "--keep-hourly", "2", "--keep-daily", "3"]) == 0
     assert [times[index - 1] for index in indexes(repository)] == ["1 08:00", "2 23:55", "3 02:55", "3 05:05"]

@@ -62,6 +62,14 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
     def total_bytes(self) -> int:
         return sum(size for _, size in self.chunks())
 
+    @property
+    def was_complete_at_source(self) -> bool:
+        """Whether intact chunks suffice for a restore.
+
+        Members send content ids from release 0.6.0 on, and those serve no backup while they lack a body (ADR-0034).
+        """
+        return self.is_checked and any(file.content_id for file in self.files)
+
     def chunks(self) -> Iterator[tuple[str, int]]:
         """Yield name and size of each chunk."""
         for file in self.files:

@@ -1,4 +1,4 @@
-"""Deletes expired backups and unused chunks. A backup is deleted only if a verified one remains.
+"""Deletes expired backups and unused chunks. A backup is deleted only if a newer one can take its place.
 
 A pin is a marker that protects a backup from deletion. Pruning writes its lock and then reads the pins. Pinning writes
 its pin, waits for pruning locks to be released, and then checks that the backup still exists. So in a race, either
@@ -6,19 +6,18 @@ pruning sees the pin, or pinning fails with an error.
 """
 
 import time
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from sybline.backup.encryption import EncryptionKey
 from sybline.backup.history import group_by_cluster_uid
 from sybline.backup.locks import StoreLock
-from sybline.backup.manifest import ListedBackup, Manifest
+from sybline.backup.manifest import ListedBackup
 from sybline.backup.marks import BackupStatusMarkers
 from sybline.backup.repository import Repository
-from sybline.backup.store import BackupError, ObjectInfo, WriteFailed
-from sybline.backup.verify import NotVerifiable, Verifier
+from sybline.backup.store import BackupError, WriteFailed
+from sybline.backup.successors import Successors
 from sybline.clock import SystemClock
 
 _HOUR_S: Final = 3_600
@@ -62,31 +61,26 @@ class Pruning:
     def status_markers(self) -> BackupStatusMarkers:
         return self._repository.status_markers(self._cluster_uid)
 
+    @cached_property
+    def _successors(self) -> Successors:
+        return Successors(
+            self._repository, self._cluster_uid, self.status_markers, self._notify, self.result.problems.append
+        )
+
     def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> PruneResult:
         """Delete the expired backups, and the unused chunks that are not in `spare`."""
         return self.delete(self.find_deletable_backups(policy), policy, spare=spare)
 
     def find_deletable_backups(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[ListedBackup]:
-        """Return the backups that may be deleted, after ensuring that one of the remaining ones is verified.
-
-        If none of the remaining backups is verified yet, they are verified newest first until one passes.
-        """
+        """Return the expired backups that have a successor. Without `may_verify`, only earlier checks count."""
         listed = group_by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
-        expired = self._expired_by_policy(listed, policy)
-        if not expired:
+        if not (expired := {each.key for each in self._expired_by_policy(listed, policy)}):
             return []
-        keys = {each.key for each in expired}
-        newest_first = listed[::-1]
-        verified = self._find_or_verify_backup(
-            [each for each in newest_first if each.key not in keys], may_verify=may_verify
-        )
-        verified = verified or self._find_or_verify_backup(
-            [each for each in newest_first if each.key in keys], may_verify=may_verify
-        )
-        if verified is None:
-            self.result.problems.append("no backup is deleted, because none is known to restore")
-            return []
-        return [each for each in self._expired_by_policy(listed, policy) if each.key != verified.key]
+        if may_verify and (newest := listed[-1].manifest):
+            self._successors.check_sample(newest)
+        superseded = self._successors.select_superseded(listed, expired, may_read=may_verify)
+        # A backup that has just turned out to be damaged no longer counts toward the policy.
+        return [each for each in self._expired_by_policy(listed, policy) if each.key in superseded]
 
     def _expired_by_policy(self, listed: Sequence[ListedBackup], policy: RetentionPolicy) -> list[ListedBackup]:
         unpinned = [each for each in listed if not self.status_markers.has(each.id, "pinned")]
@@ -107,25 +101,6 @@ class Pruning:
         ordered = sorted(backups, key=lambda each: self.status_markers.has(each.id, "verified"))
         chosen = {each.time.timestamp() // period_s: each.key for each in ordered}
         return {chosen[period] for period in sorted(chosen, reverse=True)[:periods]}
-
-    def _find_or_verify_backup(self, listed: Sequence[ListedBackup], *, may_verify: bool) -> ListedBackup | None:
-        readable = [(each, each.manifest) for each in listed if each.manifest]
-        stored = self._repository.chunks(self._cluster_uid)
-        for each, manifest in readable:
-            if self.status_markers.health(manifest) == "verified" and _has_all_chunks(manifest, stored):
-                return each
-        verifier = Verifier(self._repository, self.status_markers, lambda *_: None, self._notify)
-        for each, manifest in readable if may_verify else ():
-            if self.status_markers.health(manifest) == "damaged":
-                continue
-            self._notify(f"verifying backup {each.id} before older ones are deleted")
-            try:
-                if not (problems := verifier.verify(manifest)):
-                    return each
-                self.result.problems.append(f"backup {each.id} is damaged: {problems[0]}")
-            except NotVerifiable as error:
-                self.result.problems.append(str(error))
-        return None
 
     def delete(
         self, backups: Sequence[ListedBackup], policy: RetentionPolicy | None = None, *, spare: Container[str] = ()
@@ -227,15 +202,6 @@ def pin(repository: Repository, backup: ListedBackup, notify: Callable[[str], No
         lock.release()
     if backup.key not in repository.store.list_objects(f"backups/{backup.cluster_uid}"):
         raise BackupError(f"backup {backup.id} was deleted before it could be pinned")
-
-
-def _has_all_chunks(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> bool:
-    """Return whether no chunk was lost, truncated or archived since a backup was verified."""
-    overhead = EncryptionKey.overhead_bytes if manifest.key_id else 0
-    return all(
-        name in stored and stored[name].size == size + overhead and not stored[name].is_archived
-        for name, size in manifest.chunks()
-    )
 
 
 def _try_to_hold_lock(lock: StoreLock) -> bool:

@@ -1,7 +1,7 @@
 """Verifies backups by running a restore's checks without writing to disk, and saves the results in the store."""
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -40,8 +40,10 @@ class Verifier:
         self._sound_files: set[BackedUpFile] = set()
         self._done_bytes = 0
 
-    def verify(self, manifest: Manifest) -> list[str]:
+    def verify(self, manifest: Manifest, only: Iterable[str] | None = None) -> list[str]:
         """Return the problems that would prevent a restore, or an empty list.
+
+        With `only`, just the checksums of these chunks are checked, and the backup is not marked as verified.
 
         Raises:
             NotVerifiable: the check could not be completed.
@@ -53,9 +55,9 @@ class Verifier:
         except BackupError as error:
             raise NotVerifiable(str(error)) from error
         self._done_bytes = sum(size for name, size in manifest.chunks() if name in self._chunks)
-        names = list(dict.fromkeys(name for name, _ in manifest.chunks()))
+        names = list(dict(manifest.chunks()) if only is None else dict.fromkeys(only))
         try:
-            in_records = self._check_records(manifest)
+            in_records = self._check_records(manifest) if only is None else ""
             # Read the rest even after damage, so that the next backup replaces all damaged chunks.
             unread = [each for each in names if each not in self._chunks]
             for _ in map_with_prefetch(partial(self._check_chunk, manifest), unread):
@@ -65,8 +67,13 @@ class Verifier:
         problems = [text for text in (in_records, *map(self._chunks.get, names)) if text]
         if problems and not self._repository.has(manifest):
             raise NotVerifiable(f"backup {manifest.id} was deleted while it was read")
-        self._store_verification_results(manifest, names, is_sound=not problems, has_bad_record=bool(in_records))
+        is_sound = only is None and not problems
+        self._store_verification_results(manifest, names, is_sound=is_sound, has_bad_record=bool(in_records))
         return problems
+
+    def has_found_intact(self, names: Iterable[str]) -> bool:
+        """Return whether this verifier has read all these chunks, and none was damaged."""
+        return all(self._chunks.get(name) == "" for name in names)
 
     def _check_records(self, manifest: Manifest) -> str:
         owner = Identity(manifest.cluster_id, manifest.member).file_owner
