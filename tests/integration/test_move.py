@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from decimal import Decimal
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pika
@@ -16,6 +17,7 @@ from pika.exceptions import ChannelClosedByBroker, NackError
 
 import sybline
 from sybline.cli.main import main
+from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi, RunningQueue
 from sybline.migration.connection import AmqpEndpoint, BrokerConnection
 from sybline.migration.queue_move import QueueMove
@@ -314,12 +316,16 @@ def test_celery_tasks_are_not_moved_until_workers_have_write_permission_on_the_e
 ) -> None:
     monkeypatch.setattr("sybline.migration.publisher.ORIGIN_HEADER", "a capability that the target lacks")
     for each in (source, target):
-        each.fill("tasks")
+        each.fill("tasks", queue_type="quorum", delivery_limit=1)
     with source.channel() as channel:
         channel.confirm_delivery()
         channel.basic_publish("amq.direct", "key.tasks", b"1", pika.BasicProperties(headers={"task": "add"}))
     target.put("users/celery", {"password": "a long password", "tags": ""})
-    for write, left in (("^amq", 1), ("^(amq|moved)", 0)):
+    with monkeypatch.context() as patch:
+        patch.setattr(ManagementApi, "fetch_permissions", Mock(side_effect=InvalidDefinitions("status 503")))
+        assert main(["move", source.api, target.api, "--queue=tasks"]) == 1
+    assert "cannot be checked; status 503" in capsys.readouterr().out
+    for write, left in (("^amq", 1), ("^[[:lower:]]+.direct$", 1), ("^(amq|moved)", 0)):
         target.put("permissions/%2F/celery", {"configure": "", "write": write, "read": "^tasks$"})
         assert main(["move", source.api, target.api, "--queue=tasks"]) == left
         assert (source.depth("tasks"), target.depth("tasks")) == (left, 1 - left)

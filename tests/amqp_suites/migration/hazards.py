@@ -1,9 +1,20 @@
 """Rules of RabbitMQ's queues that would lose messages if `sybline move` ignored them."""
 
 import asyncio
+import contextlib
+import os
+import subprocess
+import sys
+import tempfile
 import time
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
+import pika
+
+from tests.amqp_suites.migration import celery_tasks
+from tests.support.cluster import ROOT
 from tests.support.moves import Side, move, moving, numbered
 from tests.support.waiting import wait_for
 
@@ -79,7 +90,57 @@ def unacked_messages_are_counted(rabbitmq: Side, sybline: Side) -> None:
     assert move(rabbitmq, sybline, "polled")["polled"]["reasons"] == []
 
 
+def _log_in_as(side: Side, user: str) -> Side:
+    return Side(f"amqp://{user}:secret@{side.amqp_url.partition('@')[2]}", side.management_port)
+
+
+@contextlib.contextmanager
+def _celery_worker(url: str) -> Iterator[None]:
+    command = [sys.executable, "-m", "celery", "-q", "-A", celery_tasks.__name__, "worker", "--pool=solo"]
+    environment = {**os.environ, "CELERY_BROKER_URL": url}
+    with subprocess.Popen([*command, "--without-gossip", "--without-mingle"], cwd=ROOT, env=environment) as worker:
+        try:
+            yield
+        finally:
+            worker.kill()
+
+
+def celery_tasks_move_back_only_once_their_worker_may_retry_them(rabbitmq: Side, sybline: Side) -> None:
+    def permit(write: str) -> None:
+        rabbitmq.put("permissions/%2F/worker", {"configure": "^celery", "write": write, "read": "^celery"})
+
+    queue, keys = celery_tasks.QUEUE, [celery_tasks.QUEUE, "tasks.touch"] * 5
+    rabbitmq.put("users/worker", {"password": "secret", "tags": ""})
+    permit(r"^(celery.*|amq\.default)$")
+    rabbitmq.fill(queue)
+    with tempfile.TemporaryDirectory() as done, _celery_worker(_log_in_as(rabbitmq, "worker").amqp_url):
+        with celery_tasks.app.connection_for_write(sybline.amqp_url) as connection:
+            for number, key in enumerate(keys):
+                celery_tasks.touch.apply_async((f"{done}/{number}",), routing_key=key, connection=connection)
+        report = move(sybline, rabbitmq, queue)[queue]
+        assert (report["moved"], report["left"], sybline.depth(queue)) == (0, len(keys), len(keys)), report
+        assert "let worker write to the exchange moved.celery" in report["reasons"][0], report
+        with moving(sybline, rabbitmq, "--follow", f"--queue={queue}", stderr=subprocess.PIPE) as process:
+            assert any("let worker write" in line for line in process.stderr or ())
+            permit(r"^(celery.*|amq\.default|moved\.celery)$")
+            asyncio.run(wait_for(lambda: len([*Path(done).iterdir()]) == len(keys), what="all retries have run"))
+
+
+def celery_tasks_move_with_a_notice_if_the_user_may_not_list_permissions(rabbitmq: Side, sybline: Side) -> None:
+    rabbitmq.put("users/monitor", {"password": "secret", "tags": "monitoring,impersonator"})
+    rabbitmq.put("permissions/%2F/monitor", dict.fromkeys(("configure", "write", "read"), ".*"))
+    for each in (rabbitmq, sybline):
+        each.fill("tasks")
+    with sybline.channel() as channel:
+        channel.confirm_delivery()
+        channel.basic_publish("amq.direct", "key.tasks", b"1", pika.BasicProperties(headers={"task": "add"}))
+    report = move(sybline, _log_in_as(rabbitmq, "monitor"), "tasks")["tasks"]
+    assert (report["moved"], report["exchange"]) == (1, "moved.tasks"), report
+
+
 HAZARDS: Final = (
+    celery_tasks_move_with_a_notice_if_the_user_may_not_list_permissions,
+    celery_tasks_move_back_only_once_their_worker_may_retry_them,
     unacked_messages_are_counted,
     rejected_messages_outlast_the_delivery_limit,
     killed_moves_lose_nothing,

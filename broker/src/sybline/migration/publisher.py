@@ -83,13 +83,8 @@ class QueuePublisher:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:
                 with suppress(MalformedData):  # `publish` reports it.
                     if "task" in split_table(split_properties(each.properties).get("headers", b"")):
-                        found.add(
-                            (
-                                each.method.exchange or _DEFAULT,
-                                _build_publish_arguments(client, queue, each)[1] or _DEFAULT,
-                            )
-                        )
-        return found
+                        found.add((each.method.exchange, _build_publish_arguments(client, queue, each)[1]))
+        return {(old or _DEFAULT, new or _DEFAULT) for old, new in found if old != new}
 
     def _can_publish_in_batch(self, message: Message) -> bool:
         return message.size <= self._accepted_bytes and _user_of(message) in self._accepted_users

@@ -115,6 +115,7 @@ class QueueMove:
                 self._obstacle = _SILENT
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
+        if queue.pending:
             self._replaced = self._publisher.list_celery_exchange_substitutions(self._name, queue.pending)
             if denial := self._retries.explain_denied_retries(self._name, self._replaced):
                 self._obstacle = "; ".join(filter(None, (denial, self.release())))

@@ -28,6 +28,10 @@ _ADVICE: Final = {
 }
 
 
+class AccessDeniedError(InvalidDefinitions):
+    """The management API rejects the user, or the user lacks a tag."""
+
+
 class RunningQueue(msgspec.Struct):
     """An entry of /api/queues. RabbitMQ has no figures for a new queue, or if its statistics are turned off."""
 
@@ -248,7 +252,10 @@ class ManagementApi:
             )
             raise InvalidDefinitions(f"{where}: {cause}") from error
         if status != http.client.OK:
-            raise InvalidDefinitions(f"{where}: status {status}; {_ADVICE.get(status, 'check the URL')}")
+            kind = (
+                AccessDeniedError if status in (http.client.UNAUTHORIZED, http.client.FORBIDDEN) else InvalidDefinitions
+            )
+            raise kind(f"{where}: status {status}; {_ADVICE.get(status, 'check the URL')}")
         check_size(where, body)
         return body
 
