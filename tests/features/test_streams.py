@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from sybline import Broker, BrokerError, Consumer, Message
+from tests.support.waiting import wait_until
 
 
 async def fill(broker: Broker, messages: int, **options: Any) -> None:
@@ -148,3 +149,19 @@ async def test_an_ordinary_queue_has_neither_retention_nor_offsets(broker: Broke
         await anext(broker.consume("s", start="first"))
     with pytest.raises(BrokerError, match="x-queue-type"):
         await fill(broker, 0)
+
+
+@pytest.mark.slow
+async def test_retention_by_bytes_counts_the_headers_of_dead_letters(broker: Broker) -> None:
+    await broker.create_queue("s", queue_type="stream", retention_bytes=500)
+    await broker.create_queue("q", dead_letter_routing_key="s")
+    async with broker.consume("q") as worker, broker.consume("s", start="first") as reader:
+        for _ in range(3):
+            await broker.publish("q", b"", headers={"h": "x" * 300})
+            await (await anext(worker)).reject()
+            await anext(reader)
+
+    async def is_trimmed() -> bool:
+        return (await broker.queue_info("s")).offsets == range(1, 3)
+
+    await wait_until(is_trimmed, what="retention deletes the first dead letter")

@@ -2,6 +2,7 @@
 
 Routing a dead letter needs its original routing key and, for some exchanges, its headers (R-11). The replicated state
 has no routing key for these messages, and never has headers, so the leader reads both from each message's log entry.
+A stream with a retention by bytes needs the size of the headers too.
 """
 
 import asyncio

@@ -15,6 +15,11 @@ from sybline.state_machine.streams.segments import Run
 TRIMMED_PER_TICK_MAX: Final = 500  # Segments.
 
 
+def counts_all_headers(queue: Queue) -> bool:
+    """Return whether all header bytes count toward a queue's size, as in a stream with size-based retention."""
+    return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
+
+
 def append_to_stream(
     state: State,
     stream: Queue,

@@ -11,6 +11,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.lanes import LaneRoute
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.retention import counts_all_headers
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _UNREAD: Final = LaneRoute()
@@ -116,8 +117,28 @@ def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | 
     return named
 
 
+def header_size(queue: Queue, key: int) -> int:
+    """Return the size of a dead letter's headers, or 0 if it was neither stored nor read from the log."""
+    return queue.attributes_of(key).header_bytes or len(_routing_data_from_log(queue, key)[1] or b"")
+
+
+def awaits_header_size(queue: Queue, key: int, targets: Sequence[Queue]) -> bool:
+    """Return whether a dead letter's headers must first be read from the log, because a target stream counts them.
+
+    One in a lane does not wait: only the main FIFO is read, and returning there would let later ones overtake it.
+    """
+    return (
+        any(map(counts_all_headers, targets))
+        and key not in queue.found_keys
+        and queue.parked.route_of(key) is None
+        and not header_size(queue, key)
+    )
+
+
 def parked_without_routing_data(state: State, queue: Queue, most: int) -> list[tuple[int, int]]:
-    """Return the sort key and body position of the next pending dead letters whose routing data is only in the log."""
-    keys = islice((key for parked in queue.parked.main_fifo() for key in range(parked.span.key, parked.span.end)), most)
-    lacking = (key for key in keys if key in queue.found_keys or destination(state, queue, key) is None)
-    return [(key, queue.moves.body_position(key)) for key in lacking]
+    """Return the sort key and body position of the next pending dead letters that need data from the log."""
+    keys = [*islice((key for each in queue.parked.main_fifo() for key in range(each.span.key, each.span.end)), most)]
+    # If the first one goes to a stream, reading the others is cheaper than routing each of them.
+    if keys and not awaits_header_size(queue, keys[0], target_queues(state, queue, keys[0]) or ()):
+        keys = [key for key in keys if key in queue.found_keys or destination(state, queue, key) is None]
+    return [(key, queue.moves.body_position(key)) for key in keys]

@@ -124,6 +124,9 @@ def _route_dead_letter(
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
     position = queue.moves.body_position(key)
     marks = queue.attributes_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
+    measured = marks
+    if state.streams and any(map(retention.counts_all_headers, plan.takers)):
+        measured = marks._replace(header_bytes=dead_letter_routes.header_size(queue, key))
     if is_parked:
         queue.take_parked(key, 1)
     message = MessageRange(key, 1, span.size_bytes, 0)
@@ -140,7 +143,8 @@ def _route_dead_letter(
         ):
             add_count(target.counters.refused, overflow.SKIPPED, 1)
         else:
-            append_moved_message(state, target, position, size_bytes, marks, dead_letter_info)
+            kept = measured if measured is marks or retention.counts_all_headers(target) else marks
+            append_moved_message(state, target, position, size_bytes, kept, dead_letter_info)
     for target in plan.skippers:
         add_count(target.counters.refused, overflow.SKIPPED, 1)
     return True
@@ -165,7 +169,10 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
             return _MovePlan((ROUTES, each.number))
     if skippers and not takers:
         return _MovePlan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
-    return _MovePlan(_events_awaited_to_keep_order(state, queue, key, takers), tuple(takers), tuple(skippers))
+    causes = _events_awaited_to_keep_order(state, queue, key, takers)
+    if not causes and state.streams and dead_letter_routes.awaits_header_size(queue, key, takers):
+        causes = (ROUTING_KEYS,)
+    return _MovePlan(causes, tuple(takers), tuple(skippers))
 
 
 def _events_awaited_to_keep_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:

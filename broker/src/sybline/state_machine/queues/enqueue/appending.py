@@ -15,7 +15,7 @@ from sybline.state_machine.metadata.header_values import COPIES_MARK
 from sybline.state_machine.metadata.sizes import merge_size_runs
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues.enqueue import storing
-from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts_all_headers, header_counting_threshold
+from sybline.state_machine.queues.enqueue.parts import are_options_valid, header_counting_threshold
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import hash_group_name
@@ -23,6 +23,7 @@ from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.retention import counts_all_headers
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _COPIES_BYTE: Final = COPIES_MARK[0]

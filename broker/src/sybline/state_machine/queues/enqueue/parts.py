@@ -30,6 +30,7 @@ from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.retention import counts_all_headers
 from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.binary import NUMBERS, column_from_bytes
 
@@ -96,11 +97,6 @@ def header_counting_threshold(state: State, vhost: Vhost) -> int | None:
     if vhost.settings.max_bytes is None or state.version < versions.COUNTED_HEADERS:
         return None
     return 0 if vhost.max_share else limits.UNCOUNTED_HEADERS_BYTES_MAX
-
-
-def counts_all_headers(queue: Queue) -> bool:
-    """Return whether all header bytes count toward a queue's size, as in a stream with size-based retention."""
-    return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
 
 
 def with_header_sizes(

@@ -33,6 +33,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.retention import counts_all_headers
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -142,6 +143,7 @@ def _rejections_by_routing_key(
         by_key[part.run.key_number].append(part)
     rejections: dict[int, KeyRejected] = {}
     loads: dict[Queue, Load] = {}
+    all_header_bytes: dict[int, int] = {}
     caller = destinations.command.caller
     vhost = state.vhost_of(caller)
     stored_runs = steps = added_bytes = 0
@@ -167,6 +169,9 @@ def _rejections_by_routing_key(
         if rejected is None and vhost.settings.max_bytes is not None:
             header_bytes = sum([part.header_bytes * part.run.count for part in of_key])
             own_bytes = (count_messages_and_bytes(of_key).body_bytes + header_bytes) * len(queues)
+            if state.streams and (streams := sum(map(counts_all_headers, queues))):
+                all_header_bytes = all_header_bytes or _count_header_bytes_by_key(destinations.command, parts)
+                own_bytes += (all_header_bytes[number] - header_bytes) * streams
             rejected = _check_quota(vhost, added_bytes + own_bytes)
             added_bytes += 0 if rejected else own_bytes
         if rejected is not None:
@@ -182,6 +187,14 @@ def _rejections_by_routing_key(
                 rejections[number] = rejection
         loads.update(added)
     return rejections
+
+
+def _count_header_bytes_by_key(command: Enqueue, parts: Sequence[SameKeyMessages]) -> dict[int, int]:
+    assert isinstance(command, EnqueueFrame)
+    totals = Counter[int]()
+    for part in with_header_sizes([*parts], command.headers, 0):
+        totals[part.run.key_number] += part.header_bytes * part.run.count
+    return totals
 
 
 def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
