@@ -25,7 +25,7 @@ from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root_file
 from sybline.storage.checkpoints.checkpoint_mirrors import CheckpointMirrors
 from sybline.storage.checkpoints.checkpoint_store import LoadState, stale_files
-from sybline.storage.errors import CorruptData, ForeignData, read_errors_as_corruption
+from sybline.storage.errors import REPAIR_ADVICE, CorruptData, ForeignData, read_errors_as_corruption
 from sybline.storage.files import (
     NO_SPACE,
     File,
@@ -111,12 +111,12 @@ class DataDirectory:
             CorruptData: it is not a data directory, its `IDENTITY` is damaged, or another file is missing.
         """
         path = root / "IDENTITY"
-        if not files.exists(path):
+        if not (files.exists(path) or files.exists(root / "group-0")):
             raise CorruptData(path, 0, "the file is missing: no member has used this directory")
         with contextlib.ExitStack() as undo:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
-            directory = cls(files, root, read_identity(files, path), lock)
+            directory = cls(files, root, _read_identity_offline(files, path), lock)
             directory._check_vote_file_exists()
             undo.pop_all()
         return directory
@@ -311,6 +311,15 @@ def create_group_files(
 def is_initialised(root: Path) -> bool:
     """Return whether a member has used the directory before. This is only a hint; `DataDirectory.open` checks it."""
     return (root / "IDENTITY").exists() or ((root / "group-0").exists() and not (root / STAGING_NAME).exists())
+
+
+def _read_identity_offline(files: Files, path: Path) -> Identity:
+    try:
+        return read_identity(files, path)
+    except ForeignData:
+        raise
+    except CorruptData as error:  # Only a member can restore it, because that needs the configured cluster id.
+        raise CorruptData(path, error.offset, error.reason, REPAIR_ADVICE) from error
 
 
 def _restore_identity(files: Files, root: Path, expected: ExpectedOwner) -> bool:

@@ -126,6 +126,8 @@ class Journal(CheckpointedLog):
             tail = prepare_for_writing(place, contents)
             undo.callback(tail.close)
             journal = cls(place, vote, contents, tail, options, salvage=salvage)
+            if journal.has_control_file_mirrors and not place.files.exists(mirror_of(place.members_path)):
+                journal.damage.report(CorruptData(mirror_of(place.members_path), 0, "the file is missing"))
             undo.pop_all()
         return journal
 
@@ -195,7 +197,7 @@ class Journal(CheckpointedLog):
         return len(self._vote.paths) > 1
 
     def write_members_mirror(self) -> None:
-        """Write the mirror of MEMBERS. Any thread may call this."""
+        """Write the mirror of MEMBERS. Any thread may call this, while there is no mirror of VOTE."""
         self._directory.save_first_configuration(self.first_configuration, to_mirror=True)
 
     def write_vote_mirror(self) -> None:

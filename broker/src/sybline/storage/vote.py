@@ -46,6 +46,7 @@ class VoteFile:
         self._number = number
         self.vote = vote
         self._copies: dict[Path, File] = {}
+        self._has_durable_names = True
         self.restored: list[Path] = []  # the copies that had no intact slot when they were opened
 
     @staticmethod
@@ -91,6 +92,8 @@ class VoteFile:
         Raises:
             OSError: it may not be durable; the member must stop.
         """
+        if not self._has_durable_names:
+            self._files.sync_directory(self.paths[0].parent)
         self._number += 1
         self.vote = vote
         if len(self._copies) > 1:
@@ -103,8 +106,10 @@ class VoteFile:
     def rewrite(self, copy: Path) -> None:
         """Write the file or its mirror from memory, and keep it up to date from now on."""
         slot = _encode(self._identity, self._number, self.vote).ljust(SLOT_BYTES, b"\0")
+        self._has_durable_names = False
         try:
             replace_file(self._files, copy, [slot, slot])
+            self._has_durable_names = True
         finally:  # A full disk may fail the sync after the rename. The new file must not miss later votes.
             if self._files.exists(copy):
                 if copy in self._copies:

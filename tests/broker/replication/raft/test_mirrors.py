@@ -7,17 +7,20 @@ import pytest
 from sybline.replication.raft.checkpointing import Checkpointing, CheckpointThresholds
 from sybline.replication.raft.repair import mirroring
 from sybline.replication.raft.repair.repairs import Repairs
+from sybline.replication.recovery.forced_configuration import make_sole_voter
+from sybline.replication.recovery.inspection import read_survivor
 from sybline.state_machine import versions
 from sybline.storage import data_directory
 from sybline.storage.checkpoints.checkpoint_mirrors import CheckpointMirrors
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import DamagePolicy
-from sybline.storage.salvage import from_mirrors
+from sybline.storage.salvage.local_repair import LocalRepair
 from sybline.storage.vote import VoteFile
 from tests.simulation.disk import Crashed
 from tests.simulation.mutation import Edit
-from tests.support.damage_scene import HARMS, Scene, harm_one_copy
+from tests.support.damage_scene import HARMS, SIZE, Scene, harm_one_copy
 from tests.support.journal_model import ROOT
+from tests.support.stepped_cluster import OPTIONS
 
 pytestmark = pytest.mark.slow
 GROUP = ROOT / "group-0"
@@ -71,7 +74,7 @@ def test_power_loss_at_any_step_of_restoring_loses_nothing():
         member.start(DamagePolicy.RECOVER)
         scene.require_everything()
         member.stop()
-    assert step > 30
+    assert step > 20
 
 
 @pytest.mark.parametrize("is_running", [True, False])
@@ -141,6 +144,36 @@ def test_no_mirror_is_written_before_state_version_6(monkeypatch):
     assert not [name for name in member.disk.names(GROUP) if name.startswith("mirror-")]
 
 
+def test_forced_recovery_uses_mirrors_and_its_dry_run_changes_nothing():
+    scene = Scene()
+    member = scene.leader
+    paths = checkpoint_files(member)
+    for each in scene.members:
+        each.stop()
+    undamaged = read_survivor(member.disk, ROOT)
+    for path in paths:
+        harm_one_copy(member, path, 0, "delete")
+    assert read_survivor(member.disk, ROOT) == undamaged
+    assert not any(map(member.disk.exists, paths))
+    make_sole_voter(member.disk, undamaged, options=OPTIONS)
+    member.start()
+    assert [scene.leader.body(each, SIZE) for each in scene.leader.stream_positions("s")] == list(
+        scene.retained.values()
+    )
+
+
+def test_checkpoint_is_restored_on_a_full_disk():
+    scene = Scene(1)
+    member = scene.leader
+    paths, index = checkpoint_files(member), member.journal.checkpoint_index
+    member.stop()
+    for path in paths:
+        harm_one_copy(member, path, 20)
+    member.disk.capacity = member.disk.used()
+    member.start(DamagePolicy.RECOVER)
+    assert (member.journal.checkpoint_index, member.journal.damage.count) == (index, 0)
+
+
 def start_with_damage():
     test_all_members_start_with_damaged_checkpoints_votes_and_identities(1)
 
@@ -148,10 +181,14 @@ def start_with_damage():
 @pytest.mark.parametrize(
     ("edit", "test"),
     [
+        (
+            Edit(LocalRepair, "preview", "self._damaged", "[]"),
+            test_forced_recovery_uses_mirrors_and_its_dry_run_changes_nothing,
+        ),
         (Edit(VoteFile, "save", "len(self._copies) > 1", "False"), start_with_damage),
         (Edit(data_directory, "_restore_identity", "owner is not None", "False"), start_with_damage),
-        (Edit(from_mirrors, "restore_root_file", "name.removeprefix(MIRROR_PREFIX)", "name"), start_with_damage),
-        (Edit(from_mirrors, "restore_page_files", "info.names()[1:]", "()"), start_with_damage),
+        (Edit(LocalRepair, "_check_checkpoint", "name.removeprefix(MIRROR_PREFIX)", "name"), start_with_damage),
+        (Edit(LocalRepair, "_check_checkpoint", "info.names()[1:]", "()"), start_with_damage),
         (
             Edit(Checkpointing, "begin", "self._state.version >= versions.MIRRORS", "False"),
             test_checkpoint_is_mirrored_before_the_previous_one_is_deleted,

@@ -12,6 +12,7 @@ from sybline.storage.log import segment
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.runs import EntryRun, most_up_to_date_log
 from sybline.storage.salvage import startup
+from sybline.storage.salvage.local_repair import LocalRepair
 from sybline.storage.salvage.remains import SalvagedGeneration
 from tests.simulation.disk import Crashed, SimulatedDisk
 from tests.simulation.mutation import Edit
@@ -154,6 +155,15 @@ def test_segment_with_a_zeroed_header_keeps_all_its_entries() -> None:
     assert kept(start(disk)) == list(range(1, 11))
 
 
+def test_empty_files_after_the_newest_segment_and_checkpoint_are_ignored() -> None:
+    disk = stored_log(voters=1, checkpoint=5)
+    tail = max(files_of(disk))
+    for name in (f"log-{int(tail.name[4:]) + 1:010}", f"checkpoint-{6:020}"):
+        disk.create(tail.with_name(name)).close()
+    journal = start(disk)
+    assert (journal.checkpoint_index, journal.last, journal.salvage.floor) == (5, 10, NO_ENTRY)
+
+
 def test_logs_are_joined_if_one_lacks_the_last_entry_of_a_term_and_the_other_the_next_entry() -> None:
     runs = []
     for index in (5, 6):
@@ -201,6 +211,10 @@ def test_missing_identity_is_not_restored_for_another_owner_or_an_unfinished_res
 @pytest.mark.parametrize(
     ("edit", "test"),
     [
+        (
+            Edit(LocalRepair, "_is_empty", "not file.size()", "False"),
+            test_empty_files_after_the_newest_segment_and_checkpoint_are_ignored,
+        ),
         (
             Edit(segment, "recover_seed", "return derived", "pass"),
             test_segment_with_a_zeroed_header_keeps_all_its_entries,

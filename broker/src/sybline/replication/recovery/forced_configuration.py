@@ -17,8 +17,10 @@ from sybline.membership.configuration import ClusterOrigin, Configuration, Membe
 from sybline.replication.calls.machine_state import verify_checkpoint_loads
 from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
+from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
 from sybline.storage.journal import CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
+from sybline.storage.salvage.startup import plan_local_repair
 from sybline.storage.salvage.store import LOST_INDEX
 
 TOKEN_CHARACTERS = 16
@@ -133,6 +135,8 @@ def make_sole_voter(
     """
     if read_survivor(files, chosen.directory) != chosen:
         raise RecoveryRefused(f"{chosen.directory} has changed since it was inspected")
+    with contextlib.closing(DataDirectory.open_to_read(files, chosen.directory)) as place:
+        plan_local_repair(place).apply()
     identity, survivors = chosen.identity, [chosen, *others]
     journal = Journal.open(
         chosen.directory,

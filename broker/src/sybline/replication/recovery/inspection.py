@@ -36,7 +36,7 @@ from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.mirrors import mirror_of, original_of
 from sybline.storage.salvage.last_write import LastWriteState, classify_tail
-from sybline.storage.salvage.startup import read_salvageable_generation
+from sybline.storage.salvage.startup import plan_local_repair, read_salvageable_generation
 from sybline.storage.salvage.store import QuarantinedLogs, highest_possibly_acked_entry, newest_configuration
 from sybline.storage.vote import load_vote, verify_vote
 
@@ -83,6 +83,7 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
         OSError: the disk failed.
     """
     with contextlib.closing(DataDirectory.open_to_read(files, directory)) as place:
+        place.files = plan_local_repair(place).preview()
         salvage = QuarantinedLogs(place)
         try:
             found = verify_contents(place, verify_checkpoint_loads)
@@ -209,7 +210,7 @@ class Finding(Struct, frozen=True):
         # Replacing the member would throw away its intact records, which others may need.
         is_in_generation = any(part.startswith(GENERATION_PREFIX) for part in error.path.parts[-2:])
         can_heal = (
-            (is_in_generation or original_of(error.path).name in ("CURRENT", "IDENTITY", "MEMBERS", "VOTE"))
+            (is_in_generation or original_of(error.path).name in ("CURRENT", "MEMBERS", "VOTE"))
             and error.advice == REJOIN_ADVICE
             and not isinstance(error, ForeignData)
         )

@@ -91,13 +91,13 @@ def execute_recovery_request(
         CorruptData, DirectoryInUse, OSError: as `apply_recovery_file`.
     """
     identity = directory / "IDENTITY"
-    if not files.exists(identity):
+    if not (files.exists(identity) or files.exists(directory / "group-0")):
         _log_ignored_request(order, "this disk is empty")
         return None
     try:
         member = read_identity(files, identity).member
     except CorruptData:  # The start that follows restores the file, or fails.
-        _log_ignored_request(order, "the identity file is damaged")
+        _log_ignored_request(order, "the identity file is damaged or missing")
         return None
     if member != order.member:
         _log_ignored_request(order, f"it is for member {order.member}, this is member {member}")

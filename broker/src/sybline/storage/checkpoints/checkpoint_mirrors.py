@@ -16,6 +16,17 @@ from sybline.storage.mirrors import copy_verified, mirror_of, original_of
 log = structlog.get_logger(__name__)
 
 
+def verify_checkpoint_file(files: Files, owner: FileOwner, info: CheckpointInfo, name: str, path: Path) -> None:
+    """Raise CorruptData unless `path` is an intact copy of the checkpoint's file `name`."""
+    pages = next((each for each in info.files if page_file_name(each.number) == name), None)
+    with read_errors_as_corruption(path):
+        if pages is None:
+            load_root_file(files, path, owner)
+        else:
+            with contextlib.closing(PageFile(files, path, owner, pages)) as file:
+                file.verify()
+
+
 class CheckpointMirrors:
     """The mirrors in one generation. `write` and `restore` may run in the file thread."""
 
@@ -23,6 +34,7 @@ class CheckpointMirrors:
         self._files = files
         self._path = path
         self._owner = owner
+        self._verify = partial(verify_checkpoint_file, files, owner)
         self._mirrored = {name for name, _ in newest.names() if files.exists(mirror_of(path / name))}
 
     def sizes(self, info: CheckpointInfo) -> dict[Path, int]:
@@ -46,7 +58,7 @@ class CheckpointMirrors:
         try:
             for name in missing:
                 path = self._path / name
-                copy_verified(self._files, path, mirror_of(path), partial(self.verify, info, name))
+                copy_verified(self._files, path, mirror_of(path), partial(self._verify, info, name))
                 self._mirrored.add(name)
         except OSError as error:
             if error.errno not in NO_SPACE:
@@ -58,20 +70,15 @@ class CheckpointMirrors:
         original = original_of(damaged)
         source = mirror_of(original) if damaged == original else original
         try:
-            copy_verified(self._files, source, damaged, partial(self.verify, info, original.name))
+            self._verify(info, original.name, source)
         except CorruptData:
             return False
+        if damaged == original:  # Unlike a copy, this works on a full disk.
+            self._files.rename(source, original)
+        self.remove(original.name)
+        self._files.sync_directory(self._path)
+        self.write(info)
         return True
-
-    def verify(self, info: CheckpointInfo, name: str, path: Path) -> None:
-        """Raise CorruptData unless `path` is an intact copy of the checkpoint's file `name`."""
-        pages = next((each for each in info.files if page_file_name(each.number) == name), None)
-        with read_errors_as_corruption(path):
-            if pages is None:
-                load_root_file(self._files, path, self._owner)
-            else:
-                with contextlib.closing(PageFile(self._files, path, self._owner, pages)) as file:
-                    file.verify()
 
     def remove(self, name: str) -> None:
         """Remove the mirror of a file, if there is one."""

@@ -30,8 +30,8 @@ from sybline.storage.files import remove_tree
 from sybline.storage.generation import list_generation, recover_generation
 from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.runs import most_up_to_date_log
-from sybline.storage.salvage.from_mirrors import restore_members_file, restore_page_files, restore_root_file
 from sybline.storage.salvage.last_write import LastWriteState, classify_tail
+from sybline.storage.salvage.local_repair import LocalRepair
 from sybline.storage.salvage.rebuild import rebuild_generation
 from sybline.storage.salvage.remains import LogEnd, SalvagedGeneration
 from sybline.storage.salvage.store import QuarantinedLogs, highest_possibly_acked_entry, newest_configuration
@@ -63,6 +63,11 @@ def read_salvageable_generation(
     return current, SalvagedGeneration(
         place.files, path, place.identity.file_owner, last_segment=current.last_segment, load_state=load_state
     )
+
+
+def plan_local_repair(place: DataDirectory, *, checks_pages: bool = True) -> LocalRepair:
+    """Return the repairs of the current generation that need no peer."""
+    return LocalRepair(place, place.generation(_find_generation(place).generation), checks_pages=checks_pages)
 
 
 def _find_generation(place: DataDirectory) -> CurrentGeneration:
@@ -128,7 +133,7 @@ class Startup:
         self._salvage.is_enabled = True
         self._finish_interrupted_rebuild()
         try:
-            contents = self._restore_from_mirrors_and_verify()
+            contents = self._repair_locally_and_verify()
         except ForeignData:
             raise
         except CorruptData as error:
@@ -147,19 +152,17 @@ class Startup:
             return verify_contents(self._place, self._load_state)
         return self._reuse_restored_checkpoint(self._check_last_write(contents))
 
-    def _restore_from_mirrors_and_verify(self) -> VerifiedContents:
+    def _repair_locally_and_verify(self) -> VerifiedContents:
         """Verify the directory. Page files are restored only after a finding, so that a start reads them only once."""
         place = self._place
-        path = place.generation(_find_generation(place).generation)
-        restore_members_file(place)
-        checkpoint = restore_root_file(place, path)
+        plan_local_repair(place, checks_pages=False).apply()
         try:
             contents = verify_contents(place, self._load_state)
         except CorruptData:
-            if not restore_page_files(place, path, checkpoint):
+            if not plan_local_repair(place).apply():
                 raise
         else:
-            if not (contents.recovered.damage and restore_page_files(place, path, checkpoint)):
+            if not (contents.recovered.damage and plan_local_repair(place).apply()):
                 return contents
         return verify_contents(place, self._load_state)
 
