@@ -16,8 +16,10 @@ from sybline.replication.calls import codec
 from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.replication.raft.messages import HealthReport
 from sybline.replication.raft.repair.peer_copies import PeerCopies
+from sybline.replication.raft.repair.repairs import Repairs
 from sybline.state_machine import commands as c
 from sybline.storage.checkpoints import checkpoint_store
+from sybline.storage.errors import CorruptData
 from sybline.storage.journal import DamagePolicy, Entry
 from tests.simulation.disk import SimulatedFile
 from tests.simulation.mutation import Edit
@@ -426,3 +428,30 @@ def test_mutation_test_catches_repair_accepting_an_entry_copy_that_lacks_a_refer
     )
     with edit.applied(), pytest.raises(AssertionError):
         test_repair_skips_an_invalid_entry_copy_from_a_peer(thinned, monkeypatch)
+
+
+def test_repair_waits_for_a_running_compaction_of_the_same_file():
+    scene = Scene()
+    member, store = scene.leader, scene.leader.journal.cold
+    jobs, begin = [], store._compaction_job
+
+    def hold_first_job(*arguments):
+        if not jobs and (job := begin(*arguments)):
+            jobs.append(job)
+
+    with mock.patch.object(store, "_compaction_job", hold_first_job):
+        scene.ack(list(scene.queued)[1:])
+        scene.until(lambda: scene.extend(1) or jobs)
+        jobs[0].run()
+        path, _ = scene.place(member, "compacted")
+        member.journal.damage.report(CorruptData(path, 0, "a read has failed"))
+        scene.tick(100)
+        jobs[0].done()
+    assert len([file for file in store.tier if file.position_of(min(scene.queued) // PER_ENTRY) is not None]) == 1
+    scene.require_everything()
+
+
+def test_mutation_test_catches_a_repair_during_a_compaction():
+    edit = Edit(Repairs, "_run", "while store.is_compacting:", "while False:")
+    with edit.applied(), pytest.raises(AssertionError, match="2 == 1"):
+        test_repair_waits_for_a_running_compaction_of_the_same_file()

@@ -190,6 +190,7 @@ class ColdStore:
         self._next_number = 1 + max((file.name.number for file in cold), default=0)
         self._is_full = False  # the last rewrite or sidecar failed; the next checkpoint allows another try
         self.is_repairing = False  # A repair is choosing and replacing files, so compaction waits.
+        self.is_compacting = False  # A compaction is about to replace files, so a repair waits.
         self.rewrites = 0  # number of finished rewrites
 
     # ------------------------------------------------------------------ with a checkpoint
@@ -269,6 +270,7 @@ class ColdStore:
         self._next_number += 1
         sources = [(file, needs) for file in group if (needs := file.needs) is not None]
         rewrite = Compaction(name, self._files.random32(), sources, thin, self._compress)
+        self.is_compacting = True
         return FileJob(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._on_rewritten(rewrite))
 
     def is_compaction_due(self, checkpoint_index: int) -> bool:
@@ -323,7 +325,7 @@ class ColdStore:
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
     def _on_rewritten(self, rewrite: Compaction) -> None:
-        result = rewrite.result
+        self.is_compacting, result = False, rewrite.result
         if rewrite.damage is not None:
             self._damage.report(rewrite.damage)
         if result is None:

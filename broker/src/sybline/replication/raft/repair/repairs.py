@@ -93,7 +93,9 @@ class Repairs:
                 pause_s = RETRY_S_MIN
                 yield None
             reports, peers, store.is_repairing = damage.reports, set(self.copies.connected), True
-            yield from self.scrubber.save_progress()  # This also waits for a compaction that has begun.
+            yield from self.scrubber.save_progress()
+            while store.is_compacting:  # Otherwise both could replace the same file.
+                yield None
             yield from self._run_round()
             damage.examined, store.is_repairing = reports, False
             yield from self.scrubber.save_progress()
