@@ -1,21 +1,57 @@
 """Random configurations, and a check that no state on the way between two loses a message that both keep."""
 
+import asyncio
 import contextlib
 import os
 import random
 from collections.abc import Iterator
+from functools import partial
 from itertools import product
 from typing import Any
 
+import pytest
+
 from sybline.state_machine import commands as c
+from sybline.state_machine import versions
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from tests.support.api_server import Api
 from tests.support.checkpoints import Checkpoint
 from tests.support.replicas import batch, frame
 
-SEEDS = range(first := int(os.environ.get("SEED") or 1), first + int(os.environ.get("N") or 7))
+SEEDS = range(first := int(os.environ.get("SEED") or 1), first + int(os.environ.get("N") or 3))
 QUEUES, STREAM, EXCHANGES, KEYS = ("q0", "q1", "q2"), "s", ("x0", "x1", "x2"), ("a", "b")
+# What keeps the changes from taking effect together: the state version, and the limits to lower.
+CONDITIONS: dict[str, tuple[int, dict[str, int]]] = {
+    "one batch": (versions.KNOWN, {}),
+    "state version 5": (5, {}),
+    "too many changes": (versions.KNOWN, {"sybline.limits.CHANGES_PER_BATCH_MAX": 2}),
+    "slow matching": (
+        versions.KNOWN,
+        {
+            "sybline.limits.BATCH_MATCHING_STEPS_MAX": 1,
+            "sybline.state_machine.vhosts.policy_admin.STEPS_PER_ENTRY_MAX": 1,
+        },
+    ),
+}
+
+
+def set_condition(name: str, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Lower the limits of a condition, and return its state version."""
+    version, lowered = CONDITIONS[name]
+    for limit, value in lowered.items():
+        monkeypatch.setattr(limit, value)
+    return version
+
+
+def tick_while_policies_are_pending(api: Api) -> None:
+    """Do what a leader does, without its delay."""
+
+    def tick() -> None:
+        while api.log.machine.vhost(0).has_pending_policy_changes:
+            api.log.apply(c.Tick())
+
+    api.log.on_applied(partial(asyncio.get_running_loop().call_soon, tick))
 
 
 def random_state(rng: random.Random) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.service.errors import CallError
+from sybline.state_machine import versions
 from sybline.state_machine.commands import OpenSession
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.permissions.questions import AccessQuery
@@ -122,8 +123,8 @@ def log_in(api: Api, name: str) -> InProcessClient:
 
 
 @contextlib.asynccontextmanager
-async def cluster() -> AsyncIterator[Api]:
-    async with serving_api(reflection=False) as api:
+async def cluster(version: int = versions.KNOWN) -> AsyncIterator[Api]:
+    async with serving_api(reflection=False, version=version) as api:
         await api.add_user("mover", "ROOT")
         yield api
 

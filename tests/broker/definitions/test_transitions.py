@@ -7,31 +7,42 @@ from typing import Any
 import pytest
 
 from sybline import limits
-from sybline.definitions.planning import plan_changes
+from sybline.definitions.execution import make_change
+from sybline.definitions.model import Change, InvalidDefinitions
+from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import plan_import
 from sybline.definitions.rabbitmq.export import read_export
 from sybline.service.errors import CallError
-from sybline.state_machine.commands import ChangeBatch
+from sybline.state_machine.commands import Tick
 from sybline.v1 import vhosts_pb2 as pb
 from tests.broker.definitions.test_round_trip import cluster, log_in
 from tests.broker.definitions.test_vhost_definitions import apply, read
 from tests.broker.management.management_site import serving_management
-from tests.support.transitions import SEEDS, checking_every_step, random_state
+from tests.support.transitions import (
+    CONDITIONS,
+    SEEDS,
+    checking_every_step,
+    random_state,
+    set_condition,
+    tick_while_policies_are_pending,
+)
 
 POLICY = {"put_policy": {"policy": {"name": "p", "pattern": "q", "definition": '{"max-length": 1}'}}}
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("condition", CONDITIONS)
 @pytest.mark.parametrize("way", ["file", "import", "http"])
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_apply_loses_no_message_that_both_old_and_new_definitions_would_keep(
-    seed: int, way: str, monkeypatch: pytest.MonkeyPatch
+    seed: int, way: str, condition: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.state_machine.vhosts.change_batches.CHANGES_PER_SLICE", 1 + seed % 5)
     rng = random.Random(seed)
     old, new = random_state(rng), random_state(rng)
-    async with cluster() as api:
+    async with cluster(set_condition(condition, monkeypatch)) as api:
+        tick_while_policies_are_pending(api)
         client = log_in(api, "mover")
         await apply(client, json.dumps(old))
         with checking_every_step(api):
@@ -89,34 +100,80 @@ async def test_batch_with_a_rejected_change_applies_nothing(user: str, second: d
             assert (raised.value.reason, api.log.machine.vhost(0).policies()) == (reason, [])
 
 
-async def test_batch_whose_bindings_together_exceed_the_queues_per_key_limit_applies_nothing(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize(
+    ("limit", "value"),
+    [("QUEUES_PER_KEY_MAX", 1), ("BINDINGS_PER_KEY_MAX", 1), ("POLICIES_MAX", 3), ("BATCH_MATCHING_STEPS_MAX", 1)],
+)
+async def test_batch_that_exceeds_a_limit_only_in_total_changes_nothing(
+    limit: str, value: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "QUEUES_PER_KEY_MAX", 1)
-    async with cluster() as api:
-        await apply(client := log_in(api, "mover"), "queues: {q: {}, r: {}}")
-        changes = [POLICY, *({"bind_queue": {"name": name, "routing_key": "k"}} for name in "qr")]
-        with pytest.raises(CallError, match="queues of a routing key"):
-            await client.call("Vhosts.ApplyChanges", pb.ApplyChangesRequest(changes=changes))
-        assert api.log.machine.vhost(0).policies() == []
-
-
-async def test_policy_and_queue_option_changes_stay_in_one_atomic_batch_when_a_large_apply_is_split(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(limits, "CHANGES_PER_BATCH_MAX", 2)
     file = """
-        queues: {q: {dead_letters: true, routing_keys: [a]}, q-dlq: {max_messages: 5, overflow: drop_oldest}}
-        policies: {p: {pattern: q, definition: {max-length: 1}}}
+        queues: {q: {}, r: {}}
+        exchanges: {x: {kind: direct, auto_delete: true}}
+        policies: {p: &p {pattern: r, definition: {max-length: 5}}, old: *p}
     """
+    changes = [
+        *({"bind_queue": {"name": name, "routing_key": "k"}} for name in "qr"),
+        {"bind": {"exchange": "amq.topic", "queue": "q"}},
+        {"bind": {"exchange": "x", "queue": "q", "arguments": '{"a": 1}'}},
+        *({"bind": {"exchange": "x", "queue": name}} for name in "qr"),
+        {"delete_policy": {"name": "old"}},
+        *({"put_policy": {"policy": POLICY["put_policy"]["policy"] | {"name": name}}} for name in "pabc"),
+        {"configure_queue": {"name": "r", "options": {"message_ttl_ms": 100}}},
+    ]
     async with cluster() as api:
-        await apply(client := log_in(api, "mover"), "queues: {q: {dead_letters: true}}")
-        await apply(client, file)
-        batches = [
-            [type(one).__name__ for one in each.commands] for each in api.log.proposed if type(each) is ChangeBatch
-        ]
-        assert batches == [["Bind"], ["PutPolicy", "ConfigureQueue"]]
-        assert await apply(client, file) == []
+        await apply(client := log_in(api, "mover"), file)
+        before = await fetch_definitions(client.call)
+        monkeypatch.setattr(limits, limit, value)
+        with pytest.raises(CallError, match="limit"):
+            await client.call("Vhosts.ApplyChanges", pb.ApplyChangesRequest(changes=changes))
+        assert await fetch_definitions(client.call) == before
+        api.log.machine.check_invariants()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_file_applied_again_after_an_interruption_loses_nothing_that_both_old_and_new_keep(seed: int) -> None:
+    rng = random.Random(seed)
+    old, new = json.dumps(random_state(rng)), json.dumps(random_state(rng))
+    async with cluster(5) as api:
+        await apply(client := log_in(api, "mover"), old)
+        calls = (await plan_changes(client.call, read(new), delete=False)).calls
+        with checking_every_step(api):
+            for each in calls[: rng.randrange(len(calls))]:
+                await make_change(client.call, each)
+            await apply(client, new)
+        assert await apply(client, new) == []
+        assert "transition" not in repr(await fetch_definitions(client.call))
+
+
+async def test_file_without_a_safe_order_is_rejected_before_any_change() -> None:
+    def file(first: str, second: str) -> str:  # No temporary policy can outrank these.
+        return f"""
+            queues: {{a: &s {{type: stream, retention_ms: 1000}}, b: *s}}
+            policies:
+              p: {{pattern: {first}, priority: 2147483647, definition: {{max-age: 1Y}}}}
+              q: {{pattern: {second}, priority: 2147483647, definition: {{max-age: 1Y}}}}
+              r: {{pattern: ., priority: 2147483647, definition: {{max-age: 1s}}}}
+        """
+
+    async with cluster(5) as api:
+        await apply(client := log_in(api, "mover"), file("a", "b"))
+        with pytest.raises(InvalidDefinitions, match=r"replace policy p and replace policy q: .* nothing was changed"):
+            await apply(client, file("b", "a"))
+
+
+async def test_policy_call_is_repeated_until_all_queues_follow_the_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with cluster(set_condition("slow matching", monkeypatch)) as api:
+        await apply(client := log_in(api, "mover"), "queues: {q0: {}, q1: {}, q2: {}, q3: {}}")
+        monkeypatch.setattr("sybline.service.call.Call.wait_s", lambda _: 0)
+
+        async def call(method: str, request: Any, *, vhost: str = "") -> Any:
+            api.log.apply(Tick())
+            return await client.call(method, request, vhost=vhost)
+
+        await make_change(call, Change("", "Vhosts.PutPolicy", pb.PutPolicyRequest(**POLICY["put_policy"])))
+        assert not api.log.machine.vhost(0).has_pending_policy_changes
 
 
 @pytest.mark.slow

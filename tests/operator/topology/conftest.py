@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from sybline.client.access import Access
+from sybline.state_machine import versions
 from sybline_operator.topology.brokers import Brokers
 from tests.operator.topology_world import World
 from tests.support.api_server import serving_api
@@ -13,8 +14,13 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    async with serving_api() as api:
+def state_version() -> int:
+    return versions.KNOWN
+
+
+@pytest.fixture
+async def world(monkeypatch: pytest.MonkeyPatch, state_version: int) -> AsyncIterator[World]:
+    async with serving_api(version=state_version) as api:
         access = Access((api.address,), ADMIN, ADMIN_PASSWORD)
         monkeypatch.setattr(Brokers, "_read_access", lambda *_, **__: access)
         world = World(api)

@@ -5,8 +5,22 @@ from typing import Any
 
 import pytest
 
+from sybline.definitions.batches import is_batchable
+from sybline_operator.topology.brokers import Broker, unreachable
 from tests.operator.topology_world import World
-from tests.support.transitions import SEEDS, checking_every_step, random_state
+from tests.support.transitions import (
+    CONDITIONS,
+    SEEDS,
+    checking_every_step,
+    random_state,
+    set_condition,
+    tick_while_policies_are_pending,
+)
+
+
+@pytest.fixture(params=CONDITIONS)
+def state_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
+    return set_condition(request.param, monkeypatch)
 
 
 def declare(world: World, state: dict[str, Any]) -> set[str]:
@@ -32,6 +46,7 @@ def declare(world: World, state: dict[str, Any]) -> set[str]:
 async def test_no_intermediate_step_of_a_topology_change_drops_messages_that_both_old_and_new_topology_keep(
     world: World, seed: int
 ) -> None:
+    tick_while_policies_are_pending(world.api)
     rng = random.Random(seed)
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
     old = declare(world, random_state(rng))
@@ -45,3 +60,34 @@ async def test_no_intermediate_step_of_a_topology_change_drops_messages_that_bot
         await world.settle()
     assert ({world.reason(path) for path in new}, world.reason(rejected)) == ({"Applied"}, "Rejected")
     await world.assert_at_rest()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_interrupted_repair_of_drift_loses_nothing_that_both_old_and_new_keep(
+    world: World, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rng, call = random.Random(seed), Broker.call
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
+    old = declare(world, random_state(rng))
+    await world.settle()
+    new = declare(world, random_state(rng))
+    for path in old - new:
+        world.delete(path)
+    for path in old & new:  # The edits now look like manual changes in the broker.
+        world.status(path)["appliedGeneration"] = world.kube.objects[path]["metadata"]["generation"]
+    fails = iter([False] * rng.randrange(25) + [True])
+
+    def call_or_fail(broker: Broker, method: str, request: Any, **options: Any) -> Any:
+        if is_batchable(method, request) and next(fails, False):
+            raise unreachable(broker.names, "an election")
+        return call(broker, method, request, **options)
+
+    monkeypatch.setattr(Broker, "call", call_or_fail)
+    with checking_every_step(world.api):
+        for _ in range(3):
+            await world.settle()
+    assert {world.reason(path) for path in new} == {"Applied"}
+    vhost = world.machine._state.vhosts[0]
+    assert "transition" not in repr([*vhost.policies.rows, *vhost.exchanges.named, *vhost.exchanges.bindings.items()])

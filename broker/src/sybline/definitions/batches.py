@@ -1,10 +1,9 @@
-"""Batches planned changes, so that no message is handled under a half-applied configuration (ADR-0038). No I/O.
+"""Groups planned changes into calls, so that no message is lost to a half-applied configuration (ADR-0038). No I/O.
 
-New queues and exchanges are created first. One atomic batch then changes routing and retention. Objects that the new
-configuration no longer uses are removed last.
+New queues and exchanges are created first. One atomic batch then changes routing and retention or, where that is not
+possible, the calls that `steps/` plans. Objects that the new configuration no longer uses are removed last.
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -13,8 +12,12 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.definitions.model import BATCHES_SINCE, Change, Definitions
+from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, POLICY_SECTIONS, Change, Definitions
+from sybline.definitions.steps.order import plan_steps
+from sybline.definitions.vhosts import build_policy, compile_stored_policy
 from sybline.queue_options import QueueOptions
+from sybline.state_machine.vhosts.change_batches import check_matching_cost
+from sybline.util.pacing import Pacer
 from sybline.v1 import queues_pb2, vhosts_pb2
 
 APPLY_CHANGES: Final = "Vhosts.ApplyChanges"
@@ -25,7 +28,7 @@ _OPTION_FIELDS: Final = {
     "Queues.ConfigureQueue": "configure_queue",
     "Queues.UpdateQueue": "update_queue",
 }
-# The fields of TopologyChange, in the order that does the least harm if one batch cannot take all changes.
+# The fields of TopologyChange.
 _FIELDS: Final = {
     "Queues.SetQueueAccess": "set_queue_access",
     "Queues.BindQueue": "bind_queue",
@@ -57,37 +60,72 @@ def extra_timeout_s(call: Change) -> int:
     return call.parts // _CHANGES_PER_S
 
 
-def split_batch_warnings(calls: Iterable[Change]) -> Iterator[str]:
-    """Yield a warning for each virtual host whose changes do not fit one batch."""
-    for vhost, count in Counter(each.vhost for each in calls if each.method == APPLY_CHANGES).items():
-        if count > 1:
-            yield (
-                f"{f'vhost {vhost}: ' if vhost else ''}the changes are too many for one instant, and take {count} "
-                "steps; pause the publishers if they move a route"
-            )
+async def fits_batch(
+    changes: Sequence[Change], queues: Iterable[str], policies: Iterable[vhosts_pb2.Policy], max_share: int | None
+) -> bool:
+    """Return whether one batch can take these valid changes, in a virtual host with these queues and policies."""
+    if len([*_split_into_requests(changes)]) > 1:
+        return False
+    requests: list[Any] = [each.request for each in changes if each.method.startswith("Vhosts.")]
+    if not requests:
+        return True
+    after = {(each.operator, each.name): each for each in policies}
+    for each in requests:
+        if isinstance(each, vhosts_pb2.PutPolicyRequest):
+            after[each.policy.operator, each.policy.name] = each.policy
+        else:
+            after.pop((each.operator, each.name), None)
+    compiled = [compile_stored_policy(each) async for each in Pacer().each(after.values())]
+    return check_matching_cost(queues, compiled, max_share) is None
 
 
-def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
-    """Yield the API calls that apply a plan, grouping changes into atomic batches where that is needed."""
+async def plan_calls(current: Definitions, changes: Iterable[Change]) -> list[Change]:
+    """Return the API calls that apply a valid plan.
+
+    Raises:
+        InvalidDefinitions: it cannot be applied without a risk to messages.
+    """
+    calls: list[Change] = []
+    shares = {name: each.options.get("limits", {}).get("max_share") for name, each in current.vhosts.items()}
     for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _changes_vhost_contents(each))):
-        group, queues = [*grouped], _list_queues(current, vhost)
-        if not (is_content and queues and current.state_version >= BATCHES_SINCE):
-            yield from group  # Without a queue, there is no message to lose.
-            continue
-        yield from (each for each in group if not _belongs_in_batch(each, queues) and each.method not in _REMOVALS)
-        switches = [each for each in group if _belongs_in_batch(each, queues)]
-        yield from build_batches(switches) if needs_batch(switches, len(queues)) else switches
-        yield from (each for each in group if each.method in _REMOVALS)
+        group = [*grouped]
+        for request in (each.request for each in group if isinstance(each.request, vhosts_pb2.PutVhostRequest)):
+            shares[request.name] = request.limits.max_share
+        if is_content and _list_queues(current, vhost) and current.state_version >= DEFINITIONS_SINCE:
+            calls += await _plan_vhost_calls(current, vhost, group, shares.get(vhost or current.default_vhost))
+        else:
+            calls += group  # Without a queue, there is no message to lose.
+    return calls
+
+
+async def _plan_vhost_calls(
+    current: Definitions, vhost: str, changes: list[Change], max_share: int | None
+) -> list[Change]:
+    level, queues = current.vhosts[vhost] if vhost else current, _list_queues(current, vhost)
+    creations = [each for each in changes if not _belongs_in_batch(each, queues) and each.method not in _REMOVALS]
+    switches = merge_queue_changes(each for each in changes if _belongs_in_batch(each, queues))
+    removals = [each for each in changes if each.method in _REMOVALS]
+    if needs_batch(switches, len(queues)):
+        for request in (each.request for each in creations if isinstance(each.request, queues_pb2.DefineQueueRequest)):
+            queues |= {request.name, request.name + limits.DEAD_LETTER_SUFFIX * request.dead_letters}
+        policies = (build_policy(each, *entry) for each in POLICY_SECTIONS for entry in getattr(level, each).items())
+        if current.state_version >= BATCHES_SINCE and await fits_batch(switches, queues, policies, max_share):
+            switches = [build_batch(switches)]
+        else:
+            switches = [replace(each, vhost=vhost) for each in await plan_steps(level, switches, creations + removals)]
+    return creations + switches + removals
 
 
 def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
     """Yield the dry runs that report what a plan does to the existing queues."""
-    if current.state_version >= BATCHES_SINCE:
+    if current.state_version >= DEFINITIONS_SINCE:
         for vhost, group in groupby(
             (each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost
         ):
             if queues := _list_queues(current, vhost):
-                yield from build_batches([each for each in group if _belongs_in_batch(each, queues)], is_dry_run=True)
+                yield from build_dry_runs(
+                    merge_queue_changes(each for each in group if _belongs_in_batch(each, queues))
+                )
 
 
 def _changes_vhost_contents(change: Change) -> bool:
@@ -106,21 +144,17 @@ def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
     return is_batchable(change.method, request) and (not change.method.startswith("Queues.") or request.name in queues)
 
 
-def build_batches(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
-    """Yield ApplyChanges batches for one virtual host.
+def build_batch(changes: Sequence[Change], *, is_dry_run: bool = False) -> Change:
+    """Return the ApplyChanges call for changes of one virtual host."""
+    fields = [{_FIELDS[each.method]: each.request} for each in changes]
+    request = vhosts_pb2.ApplyChangesRequest(changes=fields, dry_run=is_dry_run)
+    action = changes[0].action + ", and the changes that go with it" * (len(changes) > 1)
+    return Change(action, APPLY_CHANGES, request, vhost=changes[0].vhost, parts=sum(each.parts for each in changes))
 
-    If the changes exceed one batch, new bindings and access lists are sent first, so that the rest can stay atomic.
-    """
-    ordered = sorted(_merge_limit_and_option_changes(changes), key=lambda each: [*_FIELDS].index(each.method))
-    most = len(next(_split_into_requests(ordered[::-1]), ()))
-    additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)
-    early = min(additions, max(0, len(ordered) - most))
-    for part in (ordered[:early], ordered[early:]):
-        for batch in _split_into_requests(part):
-            fields = [{_FIELDS[each.method]: each.request} for each in batch]
-            request = vhosts_pb2.ApplyChangesRequest(changes=fields, dry_run=is_dry_run)
-            action = batch[0].action + ", and the changes that go with it" * (len(batch) > 1)
-            yield Change(action, APPLY_CHANGES, request, vhost=batch[0].vhost, parts=sum(each.parts for each in batch))
+
+def build_dry_runs(changes: Sequence[Change]) -> Iterator[Change]:
+    """Yield the dry runs for any number of changes of one virtual host."""
+    return (build_batch(each, is_dry_run=True) for each in _split_into_requests(changes))
 
 
 def _split_into_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
@@ -136,7 +170,7 @@ def _split_into_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]
         yield changes[first:]
 
 
-def _merge_limit_and_option_changes(changes: Iterable[Change]) -> list[Change]:
+def merge_queue_changes(changes: Iterable[Change]) -> list[Change]:
     """Merge a dead-letter queue's limit change and option change into one change."""
     merged: list[Change] = []
     for change in changes:

@@ -20,6 +20,7 @@ from sybline.definitions.model import (
     format_names,
 )
 from sybline.definitions.queues import argument_warnings, plan_queues
+from sybline.definitions.steps.cleanup import plan_cleanup
 from sybline.definitions.users import (
     plan_user,
     plan_vhost_access,
@@ -82,7 +83,7 @@ def diff_definitions(current: Definitions, wanted: Definitions, *, delete: bool,
         *(change for each in users.values() for change in each),
         *(change for change in own if not restricts_user(change)),
         *first,
-        *plan_vhost_contents(current, wanted, delete=delete),
+        *_plan_contents_and_cleanup(current, wanted, delete=delete),
         *later,
     ]
     for name in (name for name in wanted.vhosts if name != whole.default_vhost):
@@ -120,7 +121,7 @@ def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: b
             check_destinations(current, wanted)
         current, wanted = current.without(current.managers), wanted.without(current.managers)
         assigned, unassigned = plan_vhost_access(current, wanted, delete=delete)
-        inside = [*assigned, *plan_vhost_contents(current, wanted, delete=delete), *unassigned]
+        inside = [*assigned, *_plan_contents_and_cleanup(current, wanted, delete=delete), *unassigned]
     except InvalidDefinitions as error:
         raise InvalidDefinitions(f"vhost {name}: {error}") from error
     warnings += _warn_of_omitted_sections(current, wanted, VHOST_SECTIONS) if delete else ()
@@ -128,6 +129,13 @@ def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: b
     first, later = plan_vhost_options(cluster, file, name)
     changes = [*first, *(change.in_vhost(name) for change in inside), *later]
     return ChangePlan(changes, [f"vhost {name}: {warning}" for warning in warnings])
+
+
+def _plan_contents_and_cleanup(current: Definitions, wanted: Definitions, *, delete: bool) -> list[Change]:
+    changes = [*plan_vhost_contents(current, wanted, delete=delete)]
+    has_contents = changes or any(getattr(wanted, section) for section in CONTENT_SECTIONS)
+    # The cleanup comes first, because a deletion may take a temporary binding with it.
+    return plan_cleanup(current, changes) + changes if has_contents else []
 
 
 def plan_vhost_contents(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:

@@ -112,7 +112,7 @@ class _ScratchCluster:
         self._log = _VersionGatedLog(clock)
         self._hasher = _StubHasher()
         parts = build_in_memory_context(self._log, clock, self._hasher, _Settings(current.settings))
-        parts = replace(parts, default_vhost=current.default_vhost or parts.default_vhost)
+        parts = replace(parts, default_vhost=current.default_vhost or parts.default_vhost, has_ticks=False)
         services = MemberServices(parts)
         self._dispatcher = Dispatcher(parts, services.gate)
         build_admin_services(services, self._dispatcher)

@@ -1,7 +1,7 @@
 """Plans the calls that make a cluster's exchanges and bindings match a definitions file. No I/O."""
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from sybline.definitions.claims import BindingKey
 from sybline.definitions.model import (
@@ -10,17 +10,18 @@ from sybline.definitions.model import (
     DEFINITIONS_SINCE,
     EXCHANGE_RECORD,
     HASH_KEYS,
+    TEMPORARY,
     Change,
     Definition,
     Definitions,
     InvalidDefinitions,
 )
 from sybline.exchange_kinds import kind_to_proto
-from sybline.state_machine.declared.binding_arguments import write_arguments
+from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
 from sybline.v1 import exchanges_pb2 as pb
 
 
-class _Binding(NamedTuple):
+class DefinedBinding(NamedTuple):
     """A binding. Its fields match those of BindRequest and UnbindRequest."""
 
     exchange: str
@@ -28,6 +29,29 @@ class _Binding(NamedTuple):
     queue: str
     destination_exchange: str
     arguments: str
+
+    @classmethod
+    def of(cls, request: Any) -> "DefinedBinding":
+        """Return the binding that a BindRequest or an UnbindRequest names."""
+        arguments = write_arguments(read_arguments(request.arguments.encode())).decode()
+        return cls(request.exchange, request.routing_key, request.queue, request.destination_exchange, arguments)
+
+    def to_temporary(self, kind: str, destination: str, mark: str) -> "DefinedBinding":
+        """Return a binding to an exchange for the same messages, with the mark in a field that `kind` ignores."""
+        if kind in ("direct", "topic"):
+            return DefinedBinding(
+                self.exchange, self.routing_key, "", destination, write_arguments({mark: True}).decode()
+            )
+        return DefinedBinding(self.exchange, mark, "", destination, self.arguments if kind == "headers" else "")
+
+    def is_temporary(self, mark: str) -> bool:
+        return not self.queue and (self.routing_key == mark or mark in read_arguments(self.arguments.encode()))
+
+    def bind(self) -> Change:
+        return Change(self.describe("bind", "to"), "Exchanges.Bind", pb.BindRequest(**self._asdict()))
+
+    def unbind(self) -> Change:
+        return Change(self.describe("unbind", "from"), "Exchanges.Unbind", pb.UnbindRequest(**self._asdict()))
 
     def claim_name(self) -> str:
         return str(BindingKey.from_binding(self))
@@ -39,9 +63,10 @@ class _Binding(NamedTuple):
         return f"{verb} {destination} {preposition} exchange {self.exchange}{key}{arguments}"
 
 
-def _read_bindings(name: str, exchange: Definition) -> dict[_Binding, None]:
+def read_bindings(name: str, exchange: Definition) -> dict[DefinedBinding, None]:
+    """Return the bindings in the entry of an exchange, in order."""
     return dict.fromkeys(
-        _Binding(
+        DefinedBinding(
             name,
             each.get("routing_key", ""),
             each.get("queue", ""),
@@ -117,27 +142,32 @@ def plan_bindings(current: Definitions, wanted: Definitions, *, delete: bool) ->
     removed only if the file defines its destination. Except on headers exchanges, a binding without arguments in the
     file matches an existing binding with any arguments.
     """
-    obsolete: list[_Binding] = []
+    obsolete: list[DefinedBinding] = []
     for name, exchange in wanted.exchanges.items():
-        bound, listed = _read_bindings(name, current.exchanges.get(name, {})), _read_bindings(name, exchange)
+        bound, listed = read_bindings(name, current.exchanges.get(name, {})), read_bindings(name, exchange)
+        bound = {each: None for each in bound if each in listed or not each.is_temporary(TEMPORARY)}
         plain = {} if exchange["kind"] == "headers" else {each: each._replace(arguments="") for each in bound}
         covered = {*bound, *plain.values()}
         for binding in (each for each in listed if each not in covered):
-            yield Change(binding.describe("bind", "to"), "Exchanges.Bind", pb.BindRequest(**binding._asdict()))
+            yield binding.bind()
         obsolete += (each for each in bound if each not in listed and plain.get(each) not in listed)
     for binding in (each for each in obsolete if ("bindings", each.claim_name()) not in current.managers):
         destination = ("queues", binding.queue) if binding.queue else ("exchanges", binding.destination_exchange)
         if current.managers.get(destination) in (CONSUMERS, DECLARER):
             continue
         if delete or binding.queue in wanted.queues or binding.destination_exchange in wanted.exchanges:
-            yield Change(binding.describe("unbind", "from"), "Exchanges.Unbind", pb.UnbindRequest(**binding._asdict()))
+            yield binding.unbind()
 
 
 def plan_exchange_deletions(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     """Yield the deletions of the exchanges that the file omits, if it has an `exchanges` section."""
     if "exchanges" in wanted.sections:
-        for name in sorted(current.exchanges.keys() - wanted.exchanges.keys()):
-            yield Change(f"delete exchange {name}", "Exchanges.DeleteExchange", pb.DeleteExchangeRequest(name=name))
+        yield from map(plan_exchange_deletion, sorted(current.exchanges.keys() - wanted.exchanges.keys()))
+
+
+def plan_exchange_deletion(name: str) -> Change:
+    """Return the change that deletes an exchange."""
+    return Change(f"delete exchange {name}", "Exchanges.DeleteExchange", pb.DeleteExchangeRequest(name=name))
 
 
 def check_destinations(current: Definitions, wanted: Definitions) -> None:
@@ -147,7 +177,7 @@ def check_destinations(current: Definitions, wanted: Definitions) -> None:
         InvalidDefinitions: the file has such a binding.
     """
     for name, exchange in wanted.exchanges.items():
-        for binding in _read_bindings(name, exchange):
+        for binding in read_bindings(name, exchange):
             queue = binding.queue
             if queue:
                 is_named = queue in wanted.queues or wanted.find_dead_letter_source(queue) is not None

@@ -50,6 +50,7 @@ EXCHANGE_RECORD: Final[Definition] = {"durable": True, "auto_delete": False, "de
 EXPRESSIONS: Final = ("configure", "write", "read")  # RabbitMQ's permissions, in the order of `Role.expressions`
 CONSUMERS: Final = "its consumers"  # They manage an exclusive or auto-delete queue.
 DECLARER: Final = "the program that declared it"  # It manages an auto-delete exchange.
+TEMPORARY: Final = "sybline-transition"  # It marks the objects that exist only during a change; see `steps/`.
 _CLAIMED_SECTIONS: Final[dict[str, str]] = {
     ClaimKind.VHOST: "vhosts",
     ClaimKind.EXCHANGE: "exchanges",
@@ -106,6 +107,7 @@ class Change:
     details: str = ""  # old and new values, or what a deletion destroys
     vhost: str = ""  # where to make the call; empty for the default one
     parts: int = 1  # the planned changes that it makes
+    is_cleanup: bool = False  # It removes what an interrupted change has left, which needs no confirmation.
 
     def in_vhost(self, name: str) -> "Change":
         """Return a copy of this change for a non-default virtual host."""
@@ -119,7 +121,7 @@ class Change:
     @property
     def is_deletion(self) -> bool:
         """Return whether it deletes a virtual host, a queue, an exchange, a policy, a user or a role."""
-        return self.method.rpartition(".")[2].startswith("Delete")
+        return self.method.rpartition(".")[2].startswith("Delete") and not self.is_cleanup
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +144,7 @@ class Definitions:
     default_vhost: str = ""  # its name; empty while members do not support others
     chosen: frozenset[str] = frozenset()  # the settings that an administrator set
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
+    temporary_queues: Mapping[str, Definition] = field(default_factory=dict)  # exclusive and auto-delete ones
     pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
     inactive_tags: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by user; see `User.inactive_tags`
     state_version: int = 0  # determines which commands all its members support
@@ -339,6 +342,9 @@ def definitions_from_responses(
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [*queues], [*roles]
     transient = _find_temporary_queues(queues)
+    temporary = {
+        each.name: build_queue_entry(each, settings.state_version) for each in queues if each.name in transient
+    }
     queues = [
         queue for queue in queues if queue.name not in transient or _is_declared_durable(queue, settings.state_version)
     ]
@@ -359,6 +365,7 @@ def definitions_from_responses(
             setting.name for setting in settings.settings if setting.source == admin_pb2.SETTING_SOURCE_ADMINISTRATOR
         ),
         stored={queue.name: count_messages(queue.counts) for queue in queues},
+        temporary_queues=temporary,
         inactive_tags={user.name: frozenset(user.inactive_tags) for user in users.users if user.inactive_tags},
         pepper_ids=frozenset(users.pepper_ids),
         state_version=settings.state_version,

@@ -8,7 +8,7 @@ from typing import Any
 
 from sybline.client.listing import Calling, list_all
 from sybline.client.previews import describe_losses
-from sybline.definitions.batches import plan_calls, plan_previews, split_batch_warnings
+from sybline.definitions.batches import plan_calls, plan_previews
 from sybline.definitions.changes import ChangePlan, diff_definitions
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.exchanges import check_declaration_fields_supported
@@ -57,16 +57,18 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
         if not vhost.is_default:
             inside = partial(call, vhost=vhost.name)
             with _suppress_permission_denied():
-                seen = definitions_from_responses(
-                    await _list_queues(inside), (), accounts.ListUsersResponse(), settings
-                )
-                seen = await _add_policies(inside, await _add_exchanges(inside, seen))
-                found = replace(seen, sections=frozenset(VHOST_SECTIONS))
+                found = replace(await fetch_vhost_contents(inside, settings), sections=frozenset(VHOST_SECTIONS))
             for user in (await _list_users(inside)).users if vhost.name in with_users else ():
                 if any((access := build_access_entry(user, empty_roles)).values()):
                     found.users[user.name] = access
         vhosts[vhost.name] = replace(found, options=build_vhost_options(vhost))
     return replace(defined, vhosts=vhosts, default_vhost=me.vhost)
+
+
+async def fetch_vhost_contents(call: Calling, settings: admin_pb2.ListSettingsResponse) -> Definitions:
+    """Return the queues, exchanges and policies of the virtual host in which `call` calls."""
+    found = definitions_from_responses(await _list_queues(call), (), accounts_pb2.ListUsersResponse(), settings)
+    return await _add_policies(call, await _add_exchanges(call, found))
 
 
 @contextmanager
@@ -184,8 +186,15 @@ async def plan_changes_from(
     _check_vhosts_readable(current, wanted.vhosts)
     plan = diff_definitions(current, wanted, delete=delete, caller=me.username)
     is_in_copy = me.username in current.users  # Only the cluster can check the permissions of an unbound token.
-    await dry_run_changes(current, plan.changes, caller=me.username if is_in_copy and not is_dry_run else None)
-    return replace(plan, calls=[*plan_calls(current, plan.changes)], previews=[*plan_previews(current, plan.changes)])
+    caller = me.username if is_in_copy and not is_dry_run else None
+    await dry_run_changes(current, plan.changes, caller=caller)
+    try:
+        calls = await plan_calls(current, plan.changes)
+    except InvalidDefinitions as error:
+        raise InvalidDefinitions(f"{error}; nothing was changed") from error
+    if not all(each.parts for each in calls):  # Temporary objects need permissions too, and count toward the limits.
+        await dry_run_changes(current, calls, caller=caller)
+    return replace(plan, calls=calls, previews=[*plan_previews(current, plan.changes)])
 
 
 async def describe_effects_on_queues(
@@ -196,7 +205,7 @@ async def describe_effects_on_queues(
     `failure` is the exception type that `call` raises. Such an error becomes a line too, so that a read-only user can
     still diff a file.
     """
-    lines = [*split_batch_warnings(plan.calls)]
+    lines: list[str] = []
     for each in plan.previews:
         try:
             preview = await call(each.method, each.request, vhost=each.vhost)

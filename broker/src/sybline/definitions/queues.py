@@ -114,6 +114,11 @@ def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition
     return queues_pb2.QueueDefinition(**fields)
 
 
+def build_redefinition(name: str, definition: QueueDefinition) -> queues_pb2.DefineQueueRequest:
+    """Return the request that replaces the definition of a queue."""
+    return queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(definition), replace=True)
+
+
 def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition | None) -> Iterator[Change]:
     fields = {"name": name, "routing_keys": queue["routing_keys"], "dead_letters": queue.get("dead_letters")}
     options, action = QueueOptions.from_keys(queue), f"create queue {name}"
@@ -197,7 +202,7 @@ def _plan_redefinition(name: str, has: Definition, wanted: QueueDefinition, chan
     unchanged = {option for option in old if old[option] == new[option]}
     origins = format_differences(_format_option_sources(current, unchanged), _format_option_sources(wanted, unchanged))
     action = changes[-1].action if changes and not origins else f"definition of queue {name}"
-    request = queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(wanted), replace=True)
+    request = build_redefinition(name, wanted)
     if old["paused"] and not new["paused"]:
         request.definition.options.paused = False
     details = "; ".join(filter(None, (origins, *(each.details for each in changes))))

@@ -10,6 +10,7 @@ from starlette.routing import Route
 
 from sybline.client.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.changes import ChangePlan
+from sybline.definitions.execution import make_change
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
 from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import check_not_empty, describe_effects_on_queues, export_definitions, plan_changes
@@ -85,7 +86,9 @@ async def _apply_changes(call: VhostApiCall, plan: ChangePlan) -> None:
     made = 0
     for change in plan.calls:
         try:
-            await call(change.method, change.request, vhost=change.vhost)
+            await make_change(call, change)
+        except InvalidDefinitions as error:
+            raise call_error("UNAVAILABLE", "{}: {}", change.action, TrustedText(error), reason="OVERLOADED") from error
         except CallError as error:
             text = f"{change.action}: {error.text}; {made} of {len(plan.changes)} changes were made"
             raise _copy_error_with_text(error, text) from error

@@ -17,6 +17,7 @@ import structlog
 from sybline import limits
 from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.config.common import EffectiveSettings
+from sybline.definitions.execution import make_change
 from sybline.definitions.file import parse_definitions, read_bytes
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions, InvalidDefinitions
@@ -152,7 +153,7 @@ class ConfigurationApplier:
             )
             for change in plan.calls:
                 try:
-                    await client.call(change.method, change.request, vhost=change.vhost)
+                    await make_change(client.call, change)
                 except CallError as error:
                     raise InvalidDefinitions(f"{change.action}: {error.text}") from error
             if warnings:

@@ -7,6 +7,7 @@ from sybline import limits
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
+    DEFINITIONS_SINCE,
     POLICY_SECTIONS,
     VHOSTS_SINCE,
     Change,
@@ -18,6 +19,9 @@ from sybline.definitions.model import (
     format_names,
     policy_definition_json,
 )
+from sybline.state_machine.commands import Policy
+from sybline.state_machine.patterns.version4 import is_valid_only_in_version_4
+from sybline.state_machine.vhosts.policies import CompiledPolicy, compile_policy
 from sybline.v1 import vhosts_pb2 as pb
 
 
@@ -92,17 +96,47 @@ def plan_vhost_deletions(current: Definitions, wanted: Definitions) -> Iterator[
 def plan_policies(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the changes of the policies and operator policies of one virtual host."""
     for section in POLICY_SECTIONS:
-        is_operator, has, listed = section == "operator_policies", getattr(current, section), getattr(wanted, section)
+        has, listed = getattr(current, section), getattr(wanted, section)
         for name, policy in listed.items():
-            fields = policy | {"name": name, "operator": is_operator, "definition": policy_definition_json(policy)}
-            request, named = pb.PutPolicyRequest(policy=pb.Policy(**fields)), describe_object(section, name)
+            request, named = (
+                pb.PutPolicyRequest(policy=build_policy(section, name, policy)),
+                describe_object(section, name),
+            )
             if name not in has:
                 yield Change(f"create {named}", "Vhosts.PutPolicy", request)
             elif differences := format_differences(flatten_policy(has[name]), flatten_policy(policy)):
                 yield Change(f"replace {named}", "Vhosts.PutPolicy", request, differences)
         for name in sorted(has.keys() - listed.keys()) if delete and section in wanted.sections else ():
-            deletion = pb.DeletePolicyRequest(name=name, operator=is_operator)
-            yield Change(f"delete {describe_object(section, name)}", "Vhosts.DeletePolicy", deletion)
+            yield plan_policy_deletion(section, name)
+
+
+def plan_policy_deletion(section: str, name: str) -> Change:
+    """Return the change that deletes a policy or an operator policy."""
+    request = pb.DeletePolicyRequest(name=name, operator=section == "operator_policies")
+    return Change(f"delete {describe_object(section, name)}", "Vhosts.DeletePolicy", request)
+
+
+def build_policy(section: str, name: str, entry: Definition) -> pb.Policy:
+    """Convert the entry of a policy to its protobuf message."""
+    fields = {"name": name, "operator": section == "operator_policies", "definition": policy_definition_json(entry)}
+    return pb.Policy(**entry | fields)
+
+
+def compile_stored_policy(policy: pb.Policy) -> CompiledPolicy:
+    """Compile a policy, which may date from state version 4.
+
+    Raises:
+        ValueError: it is invalid.
+    """
+    stored = Policy(
+        name=policy.name,
+        pattern=policy.pattern,
+        apply_to=policy.apply_to or "all",
+        priority=policy.priority,
+        definition=policy.definition,
+        is_operator=policy.operator,
+    )
+    return compile_policy(stored, VHOSTS_SINCE if is_valid_only_in_version_4(policy.pattern) else DEFINITIONS_SINCE)
 
 
 def flatten_policy(policy: Definition) -> dict[str, str]:

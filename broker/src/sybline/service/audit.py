@@ -14,7 +14,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.replies import AnyReply, Moved, Rejected
+from sybline.state_machine.replies import AnyReply, Rejected
 from sybline.state_machine.vhosts import change_batches
 
 log = structlog.get_logger(__name__)
@@ -94,8 +94,7 @@ _LOGGED_FIELDS: Final = (
 
 async def audit_batch(call: Call, batch: commands.ChangeBatch, reply: AnyReply, vhost: str) -> None:
     """Like `audit_change`, for each change of a batch."""
-    made = batch.commands[: reply.count if isinstance(reply, Moved) else None]
-    for part in change_batches.split_batch(commands.ChangeBatch(batch.caller, made)):
+    for part in change_batches.split_batch(batch):
         for each in part.commands:
             audit_change(call, each, reply, vhost)
         await asyncio.sleep(0)

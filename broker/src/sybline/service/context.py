@@ -135,6 +135,7 @@ class ApiContext:
     certificates: "CertificateReader | None" = None  # None if a certificate is no login
     open_snapshot: Callable[[], Awaitable[PinnedSnapshot]] | None = None  # for backups; None without a disk
     disk_headroom: Callable[[], float] = lambda: math.inf  # Publishes are blocked when it falls below 1.
+    has_ticks: bool = True  # false for the copy of a dry run, where deferred work is never done
     has_audit_log: bool = True  # false for in-memory clusters
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
     # Larger requests are read up to this size, so that they can be rejected with a reason.

@@ -93,20 +93,24 @@ class VhostOperations:
                 check_exchange_name(definition[key], field="definition", what=key)
         check_binding_key(definition.get("dead-letter-routing-key", ""), field="definition")
         await self._gate.execute(call, PutPolicy(call.caller, policy))
-        await self.wait_until_policies_applied(call)
+        await self._wait_until_policies_applied(call)
 
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
         await self._gate.authorize_operation(call, policy_change_check(is_operator=is_operator))
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
-        await self.wait_until_policies_applied(call)
+        await self._wait_until_policies_applied(call)
         return reply
 
-    async def wait_until_policies_applied(self, call: Call) -> None:
+    def has_pending_policies(self, call: Call) -> bool:
+        """Return whether a policy change has yet to reach some queues of the caller's virtual host."""
+        return self._machine().vhost(call.caller.vhost).has_pending_policy_changes
+
+    async def _wait_until_policies_applied(self, call: Call) -> None:
         """Wait until a policy change has reached all queues. It is already committed, so a timeout is not an error."""
         until_s = self._api_context.clock.monotonic_s() + call.wait_s()
-        while self._machine().vhost(call.caller.vhost).has_pending_policy_changes:
+        while self._api_context.has_ticks and self.has_pending_policies(call):
             if self._api_context.clock.monotonic_s() >= until_s:
                 return
             await asyncio.sleep(_POLL_S)

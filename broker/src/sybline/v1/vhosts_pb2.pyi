@@ -118,8 +118,10 @@ class PutPolicyRequest(_message.Message):
     def __init__(self, policy: _Optional[_Union[Policy, _Mapping]] = ...) -> None: ...
 
 class PutPolicyResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("pending",)
+    PENDING_FIELD_NUMBER: _ClassVar[int]
+    pending: bool
+    def __init__(self, pending: _Optional[bool] = ...) -> None: ...
 
 class DeletePolicyRequest(_message.Message):
     __slots__ = ("name", "operator")
@@ -130,10 +132,12 @@ class DeletePolicyRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., operator: _Optional[bool] = ...) -> None: ...
 
 class DeletePolicyResponse(_message.Message):
-    __slots__ = ("unchanged",)
+    __slots__ = ("unchanged", "pending")
     UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    PENDING_FIELD_NUMBER: _ClassVar[int]
     unchanged: bool
-    def __init__(self, unchanged: _Optional[bool] = ...) -> None: ...
+    pending: bool
+    def __init__(self, unchanged: _Optional[bool] = ..., pending: _Optional[bool] = ...) -> None: ...
 
 class Claim(_message.Message):
     __slots__ = ("name", "owner")

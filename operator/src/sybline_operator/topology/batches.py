@@ -1,16 +1,32 @@
-"""Applies the changes of several resources atomically, in one call (ADR-0038).
+"""Applies the changes of several resources together: in one atomic batch, or else in safe steps (ADR-0038).
 
 Afterwards the reconcile still applies each resource individually. The repeated changes are no-ops, but that pass
-records ownership, and reports the errors of resources left out of the batch.
+records ownership, and reports the errors of the resources that were left out.
 """
 
-from collections.abc import Iterable, Sequence
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from typing import Final
 
 import structlog
 
-from sybline.definitions.batches import build_batches, extra_timeout_s, is_batchable, needs_batch
-from sybline.definitions.model import Change
+from sybline.definitions.batches import (
+    build_batch,
+    build_dry_runs,
+    extra_timeout_s,
+    fits_batch,
+    is_batchable,
+    merge_queue_changes,
+    needs_batch,
+)
+from sybline.definitions.execution import STILL_PENDING, WAITS_MAX, is_pending
+from sybline.definitions.model import Change, Definitions, InvalidDefinitions
+from sybline.definitions.steps.cleanup import plan_cleanup
+from sybline.definitions.steps.order import plan_steps
+from sybline.definitions.vhosts import compile_stored_policy
+from sybline.v1.vhosts_pb2 import PutPolicyRequest
 from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
 from sybline_operator.resource.topology import QUEUE_KIND
@@ -18,19 +34,40 @@ from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.claims import create_or_update_object, object_from_claim
 from sybline_operator.topology.observed import Topology, Vhost
 from sybline_operator.topology.queues import plan_queue
-from sybline_operator.topology.resources import ClusterUnavailable, NotReady, OwnedObject, Resource
+from sybline_operator.topology.resources import ClusterUnavailable, NotReady, OwnedObject, Reason, Resource
 
 log = structlog.get_logger(__name__)
+_MARK: Final = (
+    "sybline-operator-transition"  # Not that of files, so that neither removes the other's temporary objects.
+)
+_ADDITIONS: Final = ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind")
+
+
+def has_drifted(topology: Topology, resource: Resource) -> bool:
+    """Return whether a queue, an exchange, a binding or a policy differs from its resource."""
+    vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
+    if not topology.has_safe_changes or vhost is None:
+        return False
+    is_routing = resource.kind in (QUEUE_KIND, EXCHANGE_KIND, BINDING_KIND, POLICY_KIND)
+    return is_routing and any(_plan_resources(topology, vhost, [resource]).values())
+
+
+def has_temporary_objects(topology: Topology, vhost: Vhost, changes: Sequence[Change] = ()) -> bool:
+    """Return whether interrupted steps have left something that can be removed with these changes."""
+    if topology.has_safe_changes:
+        with suppress(Rejected):  # The virtual host has just been deleted.
+            return bool(plan_cleanup(vhost.add_routes_and_policies(Definitions({}, {}, {}, {})), changes, mark=_MARK))
+    return False
 
 
 def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
-    """Return whether a resource has a pending change that must be applied atomically with the other changes.
+    """Return whether a change of this resource must be applied together with the other changes.
 
     These are the changes that may affect message routing or retention: to policies, bindings, and existing queues and
     exchanges.
     """
     vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
-    if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
+    if not topology.has_safe_changes or vhost is None or not vhost.queues:
         return False
     if resource.kind == EXCHANGE_KIND:
         with suppress(Rejected):  # The virtual host has just been deleted, which the resource then reports.
@@ -40,31 +77,41 @@ def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     )
 
 
-def apply_as_batch(
-    topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[OwnedObject]
+def apply_together(
+    topology: Topology,
+    vhost: Vhost,
+    resources: Sequence[Resource],
+    deleted: Sequence[OwnedObject],
+    may_act: Callable[[], None],
 ) -> None:
-    """Apply `resources` and delete `deleted` in one atomic batch, skipping changes that the broker would reject.
+    """Apply `resources` and delete `deleted`, but skip the resources that the broker rejects.
 
     Raises:
         ClusterUnavailable: the cluster does not respond.
+        NotReady: the changes cannot be made without a risk to messages, so they must not be made individually either.
     """
-    kinds = [each.kind for each in resources] + [each.kind for each in deleted]
-    if len(kinds) <= 1 and {QUEUE_KIND, POLICY_KIND}.isdisjoint(kinds):
-        return
     planned = _plan_resources(topology, vhost, resources)
     existing = {each.owner for each in topology.existing}
     # An edited binding goes only together with its replacement.
     for owned in (each for each in deleted if each.owner in planned or each.owner not in existing):
-        with vhost.collect_batchable_changes() as changes:
+        with vhost.collect_changes() as changes:
             object_from_claim(owned.key).delete(vhost)
         planned.setdefault(owned.owner, []).extend(changes)
-    if not needs_batch([each for group in planned.values() for each in group], len(vhost.queues)):
+    # Each change is named after its resource, and so are the temporary changes that derive from it.
+    groups = [[replace(each, action=owner) for each in group] for owner, group in planned.items() if group]
+    changes = [each for group in groups for each in group]
+    is_resumed = has_temporary_objects(topology, vhost, changes)
+    if not is_resumed and not needs_batch(changes, len(vhost.queues)):
         return
-    accepted = _changes_passing_dry_run(vhost, [*filter(None, planned.values())])
-    try:
-        _send_batches(vhost, accepted, is_dry_run=False)
-    except Rejected as error:
-        log.warning("changes_not_batched", vhost=vhost.about.name, reason=str(error))
+    changes = _changes_passing_dry_run(vhost, groups)
+    if not is_resumed and topology.has_batches and _try_batch(vhost, _batchable(changes)):
+        return
+    while rejected := _apply_in_steps(topology, vhost, changes, may_act):
+        changes = [each for each in changes if each.action not in rejected]
+
+
+def _batchable(changes: Iterable[Change]) -> list[Change]:
+    return [each for each in changes if is_batchable(each.method, each.request)]
 
 
 def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resource]) -> dict[str, list[Change]]:
@@ -73,11 +120,9 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
     for resource in (each for each in resources if (each.kind, each.key) not in taken):
         try:
             if resource.kind == QUEUE_KIND:
-                changes = [
-                    each for each in plan_queue(topology, vhost, resource) if is_batchable(each.method, each.request)
-                ]
+                changes = merge_queue_changes(plan_queue(topology, vhost, resource))
             else:
-                with vhost.collect_batchable_changes() as changes:
+                with vhost.collect_changes() as changes:
                     create_or_update_object(topology, vhost, resource)
         except ClusterUnavailable:
             raise
@@ -92,17 +137,62 @@ def _changes_passing_dry_run(vhost: Vhost, groups: list[list[Change]]) -> list[C
     """Dry-run `groups` of changes, bisecting to drop the rejected groups, and return the remaining changes."""
     changes, middle = [each for group in groups for each in group], len(groups) // 2
     try:
-        _send_batches(vhost, changes, is_dry_run=True)
-    except Rejected:
-        return (
-            _changes_passing_dry_run(vhost, groups[:middle]) + _changes_passing_dry_run(vhost, groups[middle:])
-            if middle
-            else []
-        )
+        for dry_run in build_dry_runs(_batchable(changes)):
+            _send_batch(vhost, dry_run)
+    except Rejected as error:
+        if error.broker_reason == "UNIMPLEMENTED":  # A member of release 0.5.0 rejects the steps themselves.
+            return [each for each in changes if not _is_invalid_policy(each)]
+        halves = (groups[:middle], groups[middle:]) if middle else ()
+        return [each for half in halves for each in _changes_passing_dry_run(vhost, half)]
     return changes
 
 
-def _send_batches(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
-    for batch in build_batches(changes, is_dry_run=is_dry_run):
-        extra_s = extra_timeout_s(batch)
-        vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)
+def _is_invalid_policy(change: Change) -> bool:
+    try:
+        if isinstance(change.request, PutPolicyRequest):
+            compile_stored_policy(change.request.policy)
+    except ValueError:
+        return True
+    return False
+
+
+def _try_batch(vhost: Vhost, changes: list[Change]) -> bool:
+    """Make the changes atomically, or return False and change nothing."""
+    if not asyncio.run(fits_batch(changes, vhost.queues, vhost.policies.values(), vhost.about.limits.max_share)):
+        return False
+    try:
+        if changes:
+            _send_batch(vhost, build_batch(changes))
+    except Rejected as error:  # Together they exceed a limit. The steps find out which of them fit.
+        log.warning("changes_not_batched", vhost=vhost.about.name, reason=str(error))
+        return False
+    return True
+
+
+def _send_batch(vhost: Vhost, batch: Change) -> None:
+    extra_s = extra_timeout_s(batch)
+    vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)
+
+
+def _apply_in_steps(topology: Topology, vhost: Vhost, changes: list[Change], may_act: Callable[[], None]) -> set[str]:
+    """Make the changes one by one. If the broker rejects some, stop in a safe state and return their resources."""
+    current, owners = topology.read_contents(vhost), {each.action for each in changes}
+    changes = changes + plan_cleanup(current, changes, mark=_MARK)
+    later = [each for each in changes if not is_batchable(each.method, each.request)]
+    try:
+        steps = asyncio.run(plan_steps(current, _batchable(changes), later, mark=_MARK))
+    except InvalidDefinitions as error:
+        raise NotReady(Reason.REJECTED, str(error)) from error
+    rejected: set[str] = set()
+    for step in (*steps, *(each for each in later if each.is_cleanup)):
+        if rejected and not (step.parts and step.method in _ADDITIONS):
+            break
+        may_act()
+        try:
+            if all(is_pending(vhost.call(step.method, step.request)) for _ in range(WAITS_MAX)):
+                raise NotReady(Reason.WAITING, STILL_PENDING)
+        except Rejected as error:
+            if step.action not in owners:
+                raise NotReady(error.reason, f"{step.action}: {error}") from error
+            rejected.add(step.action)
+    return rejected

@@ -8,9 +8,8 @@ from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
-from sybline.definitions.batches import is_batchable
 from sybline.definitions.claims import BindingKey
-from sybline.definitions.model import BATCHES_SINCE, Change, Definitions, definitions_from_responses
+from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, Change, Definitions, definitions_from_responses
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -61,14 +60,14 @@ class Vhost:
 
     def call(self, method: str, request: Any, *, timeout_s: float | None = None) -> Any:
         """Make a call in this virtual host, or raise as `Broker.call` does."""
-        if self._recorded is not None and is_batchable(method, request):
+        if self._recorded is not None and not method.partition(".")[2].startswith("List"):
             self._recorded.append(Change(method, method, request))
             return None
         return self._broker.call(method, request, vhost=self.name, timeout_s=timeout_s)
 
     @contextmanager
-    def collect_batchable_changes(self) -> Iterator[list[Change]]:
-        """Within the `with` block, make `call` append batchable changes to the yielded list instead of sending them."""
+    def collect_changes(self) -> Iterator[list[Change]]:
+        """Within the `with` block, make `call` append changes to the yielded list instead of sending them."""
         self._recorded = []
         try:
             yield self._recorded
@@ -86,17 +85,21 @@ class Vhost:
         return {each.name: each for each in self._list("Exchanges.ListExchanges", exchanges_pb2).exchanges}
 
     @cached_property
-    def bindings(self) -> set[str]:
-        """The bindings, serialised by `BindingKey`."""
-        return {
-            str(BindingKey.from_binding(each)) for each in self._list("Exchanges.ListBindings", exchanges_pb2).bindings
-        }
+    def bindings(self) -> dict[str, exchanges_pb2.Binding]:
+        """The bindings, by their serialised `BindingKey`."""
+        listed = self._list("Exchanges.ListBindings", exchanges_pb2).bindings
+        return {str(BindingKey.from_binding(each)): each for each in listed}
 
     @cached_property
     def policies(self) -> dict[tuple[str, bool], vhosts_pb2.Policy]:
         """The policies, by their name and whether they are operator policies."""
         listed = self.call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())
         return {(each.name, each.operator): each for each in listed.policies}
+
+    def add_routes_and_policies(self, queues: Definitions) -> Definitions:
+        """Return `queues` with the exchanges, bindings and policies of this snapshot."""
+        routed = queues.with_exchanges(self.exchanges.values(), self.bindings.values())
+        return routed.with_policies(self.policies.values())
 
     def claim(self, name: str) -> accounts_pb2.Owner:
         """Return the owner recorded for an object such as "exchange/orders". Its name is "" if there is no owner."""
@@ -134,6 +137,7 @@ class Topology:
             raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.3.0"))
         pb = accounts_pb2
         self._has_vhosts = self._settings.state_version >= _VHOSTS_VERSION
+        self.has_safe_changes = self._settings.state_version >= DEFINITIONS_SINCE
         self.has_batches = self._settings.state_version >= BATCHES_SINCE
         self.vhosts = {each.name: each for each in self._list_vhosts()}
         users = broker.list_all("Accounts.ListUsers", pb.ListUsersRequest(), pb.ListUsersResponse())
@@ -210,6 +214,12 @@ class Topology:
         if vhost.definitions is None:
             vhost.definitions = self.definitions_of_queues(vhost.queues.values())
         return vhost.definitions
+
+    def read_contents(self, vhost: Vhost) -> Definitions:
+        """Return the queues, exchanges and policies that a virtual host has now, with this reconcile's changes."""
+        fresh = Vhost(self.broker, vhost.name, vhost.about)
+        fresh.read_owners(has_claims=False)
+        return fresh.add_routes_and_policies(self.definitions(fresh))
 
     def definitions_of_queues(self, queues: Collection[queues_pb2.Queue]) -> Definitions:
         """Like `definitions`, but only for the given queues."""

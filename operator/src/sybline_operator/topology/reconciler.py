@@ -25,7 +25,7 @@ from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_K
 from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, TenantScope
 from sybline_operator.tls.material import CA_KEY
-from sybline_operator.topology.batches import apply_as_batch, belongs_in_batch
+from sybline_operator.topology.batches import apply_together, belongs_in_batch, has_drifted, has_temporary_objects
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
 from sybline_operator.topology.claims import (
     apply_and_claim_object,
@@ -68,7 +68,9 @@ class _DriftCheckRound:
 
     checked: set[object] = field(default_factory=set)  # The resources that are done, each with the cluster's spec.
     failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
+    drifted: dict[object, bool] = field(default_factory=dict)  # Whether an applied resource's object differs from it.
     slow: dict[str, float] = field(default_factory=dict)  # When the last call of a resource timed out. They go last.
+    tidy: set[str] = field(default_factory=set)  # The virtual hosts that are known to have no temporary objects.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
     missing_since_s: dict[OwnedObject, float] = field(default_factory=dict)
     deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
@@ -115,6 +117,7 @@ class _Reconcile:
         self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
         self._failed_users: set[str] = set()  # The SyblineUsers that could not be applied, as owners.
         self._pending: dict[str, Resource] = {}  # By owner, those that new users of their namespace wait for.
+        self._unsafe: dict[str, NotReady] = {}  # By owner, the edits that could not be applied together.
         self._batched: set[str] = set()  # The virtual hosts whose batch is done, so that their orphans may go.
 
     def run(self) -> float | None:
@@ -165,6 +168,7 @@ class _Reconcile:
 
     def _report_unavailable(self, error: ClusterUnavailable) -> float | None:
         self._round.checked.clear()
+        self._round.drifted.clear()
         self._round.missing_since_s.clear()
         resources = self._list_resources()
         reporter = Reporter(self._api, self._now, len(resources))
@@ -203,6 +207,7 @@ class _Reconcile:
         progress = self._round
         if progress.next_s is not None and self._began_s >= progress.next_s:
             progress.checked.clear()
+            progress.drifted.clear()
             progress.next_s = None
         is_stale = False
         for resource in self._due_resources_in_order(resources):
@@ -255,27 +260,36 @@ class _Reconcile:
         due = sorted(
             (each for each in live if self._version_key(each) not in self._round.checked), key=_apply_order_key
         )
+        changed = self._find_changed(due)
         edits = {
             each.owner: each
             for each in due
-            if belongs_in_batch(self._topology, each) and self._check_scope(each) is None
+            if each.owner in changed and belongs_in_batch(self._topology, each) and self._check_scope(each) is None
         }
         slow = {each.owner: self._round.slow[each.owner] for each in due if each.owner in self._round.slow}
         self._round.slow = dict(slow)
         self._pending = {each.owner: each for each in due if each.kind != USER_KIND and not each.was_applied}
         listed = {name for each in self._pending.values() for side in SIDES for name in each.spec.get(side) or ()}
         others = [each for each in due if each.owner not in edits and each.owner not in slow]
-        for each in (each for each in others if not each.was_applied):
+        for each in (each for each in others if each.owner in changed):
             if not _is_new_user(each):
                 yield each
             elif each.target in listed and self._index.clock() < self._ends_s:
                 self._create_user_without_secret(each)
         yield from (each for each in self._apply_batches([*edits.values()], resources) if each.owner not in slow)
         yield from filter(_is_new_user, others)
-        yield from (each for each in others if each.was_applied)
+        yield from (each for each in others if each.owner not in changed)
         for each in sorted((each for each in due if each.owner in slow), key=lambda each: slow[each.owner]):
             if each.owner not in edits or self._topology.vhost_key(each.vhost) in self._batched:
                 yield each
+
+    def _find_changed(self, due: list[Resource]) -> set[str]:
+        """Return the owners of the resources that were edited, or whose objects have drifted."""
+        drifted, began_s = self._round.drifted, self._index.clock()
+        for each in (each for each in due if each.was_applied and each.version not in drifted):
+            drifted[each.version] = self._check_scope(each) is None and has_drifted(self._topology, each)
+        self._ends_s += self._index.clock() - began_s
+        return {each.owner for each in due if not each.was_applied or drifted[each.version]}
 
     def _create_user_without_secret(self, resource: Resource) -> None:
         if resource.target in self._topology.users or self._check_scope(resource) is not None:
@@ -307,7 +321,7 @@ class _Reconcile:
         long, so that the edits and the deletion are applied atomically.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
-        deleted = [*self._find_deletions(resources)] if topology.has_batches else []
+        deleted = [*self._find_deletions(resources)] if topology.has_safe_changes else []
         existing = {each.owner for each in resources}
         waiting = {
             each
@@ -318,6 +332,12 @@ class _Reconcile:
         by_vhost: dict[str, list[Resource]] = {each.vhost: [] for each in deleted}
         for each in edits:
             by_vhost.setdefault(topology.vhost_key(each.vhost), []).append(each)
+        for name in {topology.vhost_key(each.vhost) for each in resources} & topology.vhosts.keys() - progress.tidy:
+            if name in by_vhost or has_temporary_objects(topology, topology.vhosts[name]):
+                by_vhost.setdefault(name, [])
+            else:
+                progress.tidy.add(name)
+        progress.tidy -= by_vhost.keys()
         self._batched = topology.vhosts.keys() - by_vhost.keys()
         progress.deferred_since_s = {each.vhost: progress.deferred_since_s.get(each.vhost, now_s) for each in waiting}
         for name, own in by_vhost.items():
@@ -328,9 +348,15 @@ class _Reconcile:
                 self._index.clock(),
                 [each for each in deleted if each.vhost == name and each not in waiting],
             )
-            apply_as_batch(topology, topology.vhosts[name], own, gone)
+            try:
+                apply_together(topology, topology.vhosts[name], own, gone, self._may_act)
+                self._batched.add(name)
+            except ClusterUnavailable:
+                raise
+            except NotReady as error:
+                log.warning("changes_not_applied", vhost=topology.vhosts[name].about.name, reason=str(error))
+                self._unsafe |= {each.owner: error for each in own}
             self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
-            self._batched.add(name)
             yield from own
 
     def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
@@ -353,7 +379,7 @@ class _Reconcile:
         try:
             if resource.kind == USER_KIND:
                 outcome.drift += revoke_extra_privileges(topology, resource, scope)
-            if (problem := self._check_scope(resource)) is not None:
+            if (problem := self._check_scope(resource) or self._unsafe.get(resource.owner)) is not None:
                 restrict_to_scope(topology, resource, scope)
                 return problem
             if resource.kind == QUEUE_KIND:

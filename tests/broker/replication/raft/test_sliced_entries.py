@@ -4,7 +4,7 @@ import pytest
 
 from sybline.replication.calls import codec
 from sybline.state_machine import commands as c
-from sybline.state_machine.replies import Moved
+from sybline.state_machine.replies import Done
 from sybline.state_machine.vhosts import change_batches
 from tests.support.lone_broker import CALLER
 from tests.support.queue_definitions import stream_declaration
@@ -39,7 +39,7 @@ def assert_equal_states(cluster: SteppedCluster) -> None:
 def test_later_entries_wait_for_a_large_entry_and_leadership_is_kept(cluster: SteppedCluster) -> None:
     term = cluster.leader.node.term
     assert_equal_states(cluster)
-    assert (cluster.leader.node.term, cluster.leader.replies[SEQUENCE]) == (term, Moved(len(KEYS)))
+    assert (cluster.leader.node.term, cluster.leader.replies[SEQUENCE]) == (term, Done())
 
 
 def test_partly_applied_state_is_neither_checkpointed_nor_compared_between_members(cluster: SteppedCluster) -> None:

@@ -18,12 +18,10 @@ from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, invalid
-from sybline.service.vhosts import VhostOperations
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BatchedChange, ChangeBatch, ConfigureQueue, DeletePolicy, Policy, PutPolicy
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.permissions.privileges import SeeInListing
-from sybline.state_machine.replies import Moved
 from sybline.state_machine.vhosts import change_batches, policy_admin
 from sybline.state_machine.vhosts.policies import compile_policy
 from sybline.state_machine.vhosts.previews import Cause, ChangePreview
@@ -44,7 +42,6 @@ class ChangeAdministration:
 
     def __init__(self, services: MemberServices) -> None:
         context, gate = self._context, self._gate = services.api_context, services.gate
-        self._operations = VhostOperations(context, gate)
         vhosts, queues = VhostAdministration(context, gate), QueueAdministration(context, gate, services.directory)
         exchanges = ExchangeAdministration(context, gate, services.activity)
         self._handlers: dict[str, Callable[[Call, Any], Awaitable[bytes]]] = {
@@ -76,11 +73,7 @@ class ChangeAdministration:
                     raise rejection_error(rejected)
             preview = self._context.machine().preview_changes(batch, now_ms)
             return (await self._build_dry_run_report(call, commands, preview)).SerializeToString()
-        while commands:  # If a limit has stopped the batch, the rest is rejected with its error.
-            reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
-            assert isinstance(reply, Moved)
-            commands = commands[reply.count :]
-        await self._operations.wait_until_policies_applied(call)
+        await self._gate.execute(call, ChangeBatch(call.caller, commands))
         return b""
 
     async def _build_commands(self, call: Call, changes: Sequence[pb.TopologyChange]) -> tuple[BatchedChange, ...]:

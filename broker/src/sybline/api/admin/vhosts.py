@@ -11,6 +11,7 @@ from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
 from sybline.state_machine.permissions.privileges import SEE_POLICIES
 from sybline.state_machine.permissions.topology import ManageAllQueues
+from sybline.state_machine.replies import Done
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import vhosts_pb2 as pb
 
@@ -78,12 +79,13 @@ class VhostAdministration:
         apply_to = given.apply_to.replace("-", "_") or "all"
         policy = Policy(given.name, given.pattern, given.definition, apply_to, given.priority, given.operator)
         await self._operations.put_policy(call, policy)
-        return b""
+        return pb.PutPolicyResponse(pending=self._operations.has_pending_policies(call) or None).SerializeToString()
 
     async def delete_policy(self, call: Call, request: pb.DeletePolicyRequest) -> bytes:
         """Delete a policy."""
         reply = await self._operations.delete_policy(call, request.name, is_operator=request.operator)
-        return encode_delete_response(pb.DeletePolicyResponse, reply)
+        is_unchanged, is_pending = reply == Done(changed=False), self._operations.has_pending_policies(call)
+        return pb.DeletePolicyResponse(unchanged=is_unchanged or None, pending=is_pending or None).SerializeToString()
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims, which record the controller that owns a name."""

@@ -10,6 +10,7 @@ ones of the same name. The response cannot list skipped entries, so the import f
 import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -17,10 +18,12 @@ import structlog
 from starlette.responses import Response
 
 from sybline import limits
-from sybline.definitions.batches import build_batches, is_batchable
+from sybline.definitions.batches import build_batch, fits_batch, is_batchable, merge_queue_changes
 from sybline.definitions.changes import plan_vhost_contents
+from sybline.definitions.execution import make_change
 from sybline.definitions.file import FILE_BYTES_MAX
 from sybline.definitions.model import Change, InvalidDefinitions
+from sybline.definitions.planning import fetch_vhost_contents
 from sybline.definitions.rabbitmq.export import (
     ExportReader,
     RabbitExport,
@@ -33,6 +36,8 @@ from sybline.definitions.rabbitmq.local_state import read_referenced_objects
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.routes import build_caller_for_request
+from sybline.definitions.steps.cleanup import plan_cleanup
+from sybline.definitions.steps.order import plan_steps
 from sybline.documents.document import Document
 from sybline.management import permissions, users, vhosts
 from sybline.management.bodies import BODY_BYTES_MAX, decode, read_body, read_table
@@ -44,6 +49,7 @@ from sybline.rest.calls import Dispatch
 from sybline.service.errors import TrustedText
 from sybline.state_machine import versions
 from sybline.util.text import escape_controls
+from sybline.v1 import admin_pb2, vhosts_pb2
 
 log = structlog.get_logger(__name__)
 
@@ -162,8 +168,8 @@ class _Import:
         scope = await request.enter_vhost(vhost.name)
         await scope.catch_up()
         settings = scope.names.settings
-        # Where there may be messages, the policies and bindings take effect together, at the end.
-        is_batched = scope.machine.version >= versions.CHANGE_BATCHES and bool(scope.names.usage().queues)
+        # Where there may be messages, the policies and bindings are applied together, at the end.
+        is_batched = scope.machine.version >= versions.QUEUE_DEFINITIONS and bool(scope.names.usage().queues)
         batched: dict[str, Change] | None = {} if is_batched else None
         # Queues get what a declaration would give them here, so there is no default delivery limit.
         empty = RabbitVhost(vhost.name, default_queue_type=settings.default_queue_type)
@@ -183,8 +189,23 @@ class _Import:
                 ):
                     if outcome is not None:
                         raise outcome
-        for change in build_batches([*(batched or {}).values()]):
-            await self._call(change.method, change.request, vhost=change.vhost)
+        if batched is not None:
+            await self._apply_together(await request.enter_vhost(vhost.name), merge_queue_changes(batched.values()))
+
+    async def _apply_together(self, scope: ManagementRequest, changes: list[Change]) -> None:
+        vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
+        call = partial(self._call, vhost=vhost)
+        queues, max_share, version = scope.names.queue_names(), scope.names.max_share, scope.machine.version
+        policies = (await call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())).policies
+        if version >= versions.CHANGE_BATCHES and await fits_batch(changes, queues, policies, max_share):
+            calls = [build_batch(changes)] if changes else []
+        else:
+            current = await fetch_vhost_contents(call, admin_pb2.ListSettingsResponse(state_version=version))
+            changes += plan_cleanup(current, changes)
+            calls = await plan_steps(current, changes)
+            calls += (each for each in changes if not is_batchable(each.method, each.request))
+        for each in calls:
+            await make_change(self._call, replace(each, vhost=vhost))
 
     async def _import_entry(
         self, scope: ManagementRequest, part: RabbitVhost, batched: dict[str, Change] | None
@@ -196,7 +217,7 @@ class _Import:
         for change in list(plan_vhost_contents(current, topology.wanted, delete=False)):
             is_new_queue = bool(part.queues) and not current.queues
             if batched is not None and not is_new_queue and is_batchable(change.method, change.request):
-                batched[change.action] = replace(change, vhost=vhost)  # Of two policies with one name, the last counts.
+                batched[change.action] = change  # Of two policies with one name, the last counts.
             else:
                 await self._call(change.method, change.request, vhost=vhost)
 

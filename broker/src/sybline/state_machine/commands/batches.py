@@ -60,14 +60,14 @@ class ConsumerBatch(Command, frozen=True, tag=10):
     since = 3
 
 
-# In the order of their execution. Those that a limit can stop come first, and options last, under the final policies.
+# In the order of their execution. Options follow the final policies, and no access list denies another change.
 BatchedChange: TypeAlias = (
-    SetQueueAccess | Bind | AddBinding | PutPolicy | DeletePolicy | ConfigureExchange | RemoveBinding | ConfigureQueue
+    Bind | AddBinding | DeletePolicy | PutPolicy | ConfigureExchange | RemoveBinding | ConfigureQueue | SetQueueAccess
 )
 
 
 class ChangeBatch(Command, frozen=True, tag=117):
-    """Configuration changes that take effect together. The reply has the number of changes made (ADR-0038)."""
+    """Configuration changes that take effect together, or not at all (ADR-0038)."""
 
     caller: Caller
     commands: tuple[BatchedChange, ...]

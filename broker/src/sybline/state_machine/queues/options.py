@@ -3,6 +3,8 @@
 These functions mutate the state while a command is applied, and cannot fail.
 """
 
+from collections.abc import Iterable
+from functools import reduce
 from typing import Final
 
 from sybline import limits
@@ -10,13 +12,14 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import StoredOptions
+from sybline.state_machine.patterns.matcher import SearchCost
 from sybline.state_machine.queues import flow_control
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
-from sybline.state_machine.vhosts.policies import NO_MATCH, Policies, PolicyMatch
+from sybline.state_machine.vhosts.policies import NO_MATCH, CompiledPolicy, Policies, PolicyMatch
 
 _NOBODY: Final = Caller("", b"")
 _MATCH_STEPS: Final = 10  # Besides those of the patterns.
@@ -67,6 +70,12 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tupl
         return NO_MATCH, 1
     kind = declared.type.kind
     return policies.match(name, kind), _MATCH_STEPS + policies.match_cost(name, kind)
+
+
+def estimate_matching_steps(queues: Iterable[str], policies: Iterable[CompiledPolicy]) -> int:
+    """Estimate the highest CPU cost of applying these policies to all these queues."""
+    cost = reduce(SearchCost.plus, [each.pattern for each in policies], SearchCost())
+    return sum([_MATCH_STEPS + _CHANGE_STEPS + cost.steps(name) for name in queues])
 
 
 def derive_effective_options(declared: Declared, matched: PolicyMatch) -> StoredOptions:

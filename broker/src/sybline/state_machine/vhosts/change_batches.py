@@ -4,21 +4,24 @@ A large batch is processed in slices, and yields to the event loop between them.
 meanwhile.
 """
 
-from collections.abc import Callable, Generator, Iterator, Sequence
-from itertools import groupby
-from typing import Final
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import partial
+from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.state_machine.batches import Execute
-from sybline.state_machine.commands import AnyCommand, BatchedChange, ChangeBatch, DeletePolicy, PutPolicy
+from sybline.state_machine.commands import AddBinding, AnyCommand, Bind, ChangeBatch, DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.replies import AnyReply, Done, Moved, Rejected
+from sybline.state_machine.queues.options import estimate_matching_steps
+from sybline.state_machine.queues.routing.exchanges import Binding
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import policy_admin, shares
-from sybline.state_machine.vhosts.policies import compile_policy
+from sybline.state_machine.vhosts.policies import CompiledPolicy, compile_policy
+from sybline.state_machine.vhosts.vhost import Vhost
 
 CHANGES_PER_SLICE: Final = 100
-_POLICY_SLICES_MAX: Final = 200  # Enough for QUEUES_MAX queues, unless the patterns are unusually expensive.
+_Undoable: TypeAlias = Bind | AddBinding | PutPolicy | DeletePolicy  # Only these can exceed a limit together.
 
 
 def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
@@ -44,45 +47,87 @@ def validate_changes(
     return Done()
 
 
+def check_matching_cost(
+    queues: Iterable[str], policies: Iterable[CompiledPolicy], max_share: int | None
+) -> Rejected | None:
+    """Return a rejection if all traffic would wait too long while a batch applies these policies."""
+    most = shares.percent_of(limits.BATCH_MATCHING_STEPS_MAX, max_share or 100)
+    if estimate_matching_steps(queues, policies) > most:
+        return Rejected(Reason.LIMIT, "steps to match the queues with the policies in one batch", (most,))
+    return None
+
+
 def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, AnyReply]:
-    """Validate all changes, then apply them in order. If together they exceed a limit, the rest are not applied."""
+    """Apply all changes, or reject the batch and change nothing."""
+    if (rejected := (yield from _validate(state, meta, batch, execute))) is not None or not batch.commands:
+        return rejected or Done()
+    vhost = state.vhost_of(batch.caller)
+    has_policies = any(isinstance(each, PutPolicy | DeletePolicy) for each in batch.commands)
+    rest = ChangeBatch(batch.caller, tuple(each for each in batch.commands if not isinstance(each, _Undoable)))
+    undos: list[Callable[[], None]] = []
+    rejected = yield from _apply_undoable(state, meta, batch, execute, undos)
+    if rejected is None and has_policies:
+        rejected = check_matching_cost(vhost.queues, vhost.policies.rows.values(), vhost.max_share)
+    if rejected is None and any(isinstance(each, Bind) for each in batch.commands):
+        rejected = yield from _validate(state, meta, rest, execute)  # A dead-letter key may now need other permissions.
+    if rejected is not None:
+        yield from _run_in_slices(reversed(undos))
+    if has_policies:
+        vhost.policies.build_index()
+        vhost.exchanges.clear_cache()
+    if rejected is not None:
+        return rejected
+    # Only an unbind can still fail, if its binding has already gone with an auto-delete exchange.
+    yield from _run_in_slices(partial(execute, state, meta, each) for each in rest.commands)
+    if has_policies:
+        policy_admin.apply_changed_policies(state, vhost)
+        while vhost.stale_queues:
+            yield
+            policy_admin.apply_policies_to_stale_queues(state, vhost)
+    return Done()
+
+
+def _validate(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, Rejected | None]:
     for part in split_batch(batch):
         if isinstance(checked := execute(state, meta, part), Rejected):
             return checked
         if len(batch.commands) > CHANGES_PER_SLICE:
             yield
-    made = 0
-    for part in split_batch(batch):
-        if made:
+    return None
+
+
+def _run_in_slices(actions: Iterable[Callable[[], object]]) -> Iterator[None]:
+    for number, action in enumerate(actions, 1):
+        action()
+        if number % CHANGES_PER_SLICE == 0:
             yield
-        made += (count := _apply_changes(state, meta, part.commands, execute))
-        if count < len(part.commands):
-            break
-    if any(map(_is_policy, batch.commands[:made])):
-        vhost = state.vhost_of(batch.caller)
-        policy_admin.apply_changed_policies(state, vhost)
-        for _ in range(shares.percent_of(_POLICY_SLICES_MAX, vhost.max_share or 100)):
-            if not vhost.stale_queues:
-                break
-            yield
-            policy_admin.apply_policies_to_stale_queues(state, vhost)
-    return Moved(made)
 
 
-def _is_policy(command: BatchedChange) -> bool:
-    return isinstance(command, PutPolicy | DeletePolicy)
-
-
-def _apply_changes(state: State, meta: Meta, commands: Sequence[BatchedChange], execute: Execute) -> int:
-    """Make changes until one is rejected, and return how many were made."""
-    made = 0
-    for are_policies, group in groupby(commands, _is_policy):
-        end, state.defers_policies = made + len([*group]), True
-        while made < end and not isinstance(execute(state, meta, commands[made]), Rejected):
-            made += 1
+def _apply_undoable(
+    state: State, meta: Meta, batch: ChangeBatch, execute: Execute, undos: list[Callable[[], None]]
+) -> Generator[None, None, Rejected | None]:
+    """Add the bindings and store the policies until one is rejected. No message is affected yet."""
+    for number, command in enumerate((each for each in batch.commands if isinstance(each, _Undoable)), 1):
+        undo, state.defers_policies = _prepare_undo(state.vhost_of(batch.caller), command), True
+        reply = execute(state, meta, command)
         state.defers_policies = False
-        if are_policies:
-            state.vhost_of(commands[0].caller).policies.build_index()
-        if made < end:
-            break
-    return made
+        if isinstance(reply, Rejected):
+            return reply
+        if reply != Done(changed=False):
+            undos.append(undo)
+        if number % CHANGES_PER_SLICE == 0:
+            yield
+    return None
+
+
+def _prepare_undo(vhost: Vhost, command: _Undoable) -> Callable[[], None]:
+    if isinstance(command, Bind):
+        return partial(vhost.routing.unbind, command.routing_key, vhost.queues[command.queue])
+    if isinstance(command, AddBinding):
+        return vhost.exchanges.prepare_undo(
+            Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
+        )
+    policy = command.policy if isinstance(command, PutPolicy) else command
+    if (before := vhost.policies.rows.get((policy.is_operator, policy.name))) is None:
+        return partial(vhost.policies.remove, policy.name, is_operator=policy.is_operator, is_deferred=True)
+    return partial(vhost.policies.put, before, is_deferred=True)

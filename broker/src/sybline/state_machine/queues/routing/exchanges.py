@@ -4,7 +4,7 @@ The default exchange is in `direct.py`, and the command handlers are in `exchang
 which exchanges and bindings exist, never on their order or on the cache.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias
 
@@ -357,6 +357,24 @@ class Exchanges:
         self.bindings.put(binding, variants)
         self._index(binding)
         self.clear_cache()
+
+    def prepare_undo(self, binding: Binding) -> Callable[[], None]:
+        """Return a function that undoes the next `bind` or `set_binding_arguments` of this binding."""
+        known, source = self.bindings.get(binding), self.named.get(binding.exchange)
+        kept_until_ms = 0 if source is None else source.kept_until_ms
+        ends = (binding.exchange, binding.destination) if binding.to_exchange else (binding.exchange,)
+        predeclared = [name for name in dict.fromkeys(ends) if name not in self.named]
+
+        def undo() -> None:
+            if known is not None:
+                self.set_binding_arguments(binding, known)
+                return
+            self._unindex(binding)  # Unlike `unbind`, this keeps an auto-delete exchange.
+            self.postpone_auto_delete(binding.exchange, kept_until_ms)
+            for name in predeclared:
+                self.remove(name)
+
+        return undo
 
     def set_binding_arguments(self, binding: Binding, variants: Variants) -> None:
         """Change the arguments of a binding that exists."""

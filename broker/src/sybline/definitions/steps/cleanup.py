@@ -1,0 +1,31 @@
+"""Finds the temporary objects that an interrupted change has left."""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from sybline.definitions.exchanges import plan_exchange_deletion, read_bindings
+from sybline.definitions.model import POLICY_SECTIONS, TEMPORARY, Change, Definitions
+from sybline.definitions.vhosts import plan_policy_deletion
+from sybline.v1.exchanges_pb2 import UpdateExchangeRequest
+
+
+def plan_cleanup(current: Definitions, changes: Sequence[Change], *, mark: str = TEMPORARY) -> list[Change]:
+    """Return the removals of the temporary objects with this mark, except for those that `changes` have."""
+    planned = {each.action for each in changes}
+    removals = _plan_removals(current, changes, mark)
+    return [replace(each, is_cleanup=True) for each in removals if each.action not in planned]
+
+
+def _plan_removals(current: Definitions, changes: Sequence[Change], mark: str) -> Iterator[Change]:
+    is_marked = re.compile(rf"(.*\.)?{mark}-\d+").fullmatch
+    for section in POLICY_SECTIONS:
+        yield from (plan_policy_deletion(section, name) for name in filter(is_marked, getattr(current, section)))
+    alternates = {name: each.get("alternate") for name, each in current.exchanges.items()}
+    for request in (each.request for each in changes if isinstance(each.request, UpdateExchangeRequest)):
+        alternates[request.name] = request.alternate
+    for name, exchange in current.exchanges.items():
+        onward = {"bindings": [each for each in exchange["bindings"] if "exchange" in each]}
+        yield from (each.unbind() for each in read_bindings(name, onward) if each.is_temporary(mark))
+    if not any(map(is_marked, filter(None, alternates.values()))):  # Otherwise, these changes do not finish that one.
+        yield from map(plan_exchange_deletion, filter(is_marked, current.exchanges))
