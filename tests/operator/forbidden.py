@@ -64,7 +64,7 @@ FORBIDDEN: Final = (
     Forbidden(
         "the broker's name of a port taken", _container(ports=[{"name": "grpc", "containerPort": 9}]), "the broker's"
     ),
-    Forbidden("a port of the node", _container(ports=[{"containerPort": 9, "hostPort": 9}]), "of the node"),
+    Forbidden("a host port", _container(ports=[{"containerPort": 9, "hostPort": 9}]), "hostPort"),
     Forbidden("a privileged container", _right(privileged=True), "privileged"),
     Forbidden("more privileges", _right(allowPrivilegeEscalation=True), "allowPrivilegeEscalation"),
     Forbidden("root by number", _right(runAsUser=0), "runAsUser"),

@@ -24,7 +24,7 @@ from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.planning.steps import RestartPod
 from sybline_operator.resource.parsing import SpecError, parse_spec
-from sybline_operator.resource.spec import Restarts
+from sybline_operator.resource.restarts import Restarts
 from sybline_operator.status import build_cluster_status
 from tests.operator import kube as api
 from tests.operator.desired import wanted

@@ -8,7 +8,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests import console
 from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
-from sybline_operator.resource.spec import Restarts
+from sybline_operator.resource.restarts import Restarts
 from tests.operator.desired import wanted
 from tests.operator.planning.test_restarts import NOON, running, wish
 from tests.operator.test_spec_amqp import ON, objects

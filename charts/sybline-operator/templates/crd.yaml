@@ -833,7 +833,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             x-kubernetes-validations:
                             - rule: '!has(self.hostPort) || self.hostPort == 0'
-                              message: a container beside the broker may not take a port of the node
+                              message: a sidecar container may not set hostPort
                             - rule: '!(self.containerPort in [2221, 7878, 1111]) && (!has(self.name) || !(self.name in [''grpc'',
                                 ''http'', ''peer'']))'
                               message: this port is the broker's
@@ -885,11 +885,10 @@ spec:
                               != 0) && (!has(self.procMount) || self.procMount == 'Default') && (!has(self.seccompProfile)
                               || !has(self.seccompProfile.type) || self.seccompProfile.type != 'Unconfined') && (!has(self.capabilities)
                               || !has(self.capabilities.add) || self.capabilities.add.all(name, name == 'NET_BIND_SERVICE'))
-                            message: a container beside the broker may not have more rights than the restricted pod security
-                              standard gives
+                            message: a sidecar container must meet the restricted pod security standard
                           - rule: '!has(self.readOnlyRootFilesystem) || self.readOnlyRootFilesystem'
-                            message: a container beside the broker has a read-only root file system, as the broker has; mount
-                              an emptyDir where it writes
+                            message: a sidecar container must have a read-only root file system; mount an emptyDir where it
+                              writes
                           properties:
                             privileged:
                               description: Must not be true.
@@ -951,7 +950,7 @@ spec:
                           ''tmp''])'
                         message: this volume is the operator's
                       - rule: '!has(self.hostPath)'
-                        message: a volume may not be a directory of the node
+                        message: hostPath volumes are not allowed
                       properties:
                         name:
                           description: Name of the volume.

@@ -24,7 +24,7 @@ from sybline_operator.planning.restarts import (
     is_in_window,
     next_window_start,
 )
-from sybline_operator.resource.spec import Restarts, Window
+from sybline_operator.resource.restarts import Restarts, Window
 from sybline_operator.status import has_changed
 from tests.operator.desired import NAMES, wanted
 

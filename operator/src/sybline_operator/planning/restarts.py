@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.made_of import TemplateSummary, read_template_summary
 from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
-from sybline_operator.resource.spec import Restarts, Window
+from sybline_operator.resource.restarts import Restarts, Window
 
 DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")  # as date.weekday() counts
 # A window of 24 h that began two dates ago may still be open where a day has 25 h.

@@ -21,7 +21,8 @@ from sybline_operator.resource.logins import LOGIN_VOLUME
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.services import Service
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_secret_values, with_session_store_settings
-from sybline_operator.resource.spec import DEFINITIONS_VOLUME, HOST_NAME, Amqp, ClusterSpec
+from sybline_operator.resource.spec import DEFINITIONS_VOLUME, Amqp, ClusterSpec
+from sybline_operator.resource.tls import HOST_NAME
 
 # Keys of the broker's configuration that only the operator may set, each with the reason.
 OWNED_KEYS: Final = {

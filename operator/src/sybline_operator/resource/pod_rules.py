@@ -77,7 +77,7 @@ def check_sidecars(where: str, found: Sequence[Json], own: Set[str] = OWN_VOLUME
             if port["containerPort"] in PORTS.values() or port.get("name") in PORTS:
                 yield f"{here}: the port {port['containerPort']} or its name is the broker's"
             if port.get("hostPort"):
-                yield f"{here}: it may not take a port of the node"
+                yield f"{here}: a sidecar container may not set hostPort"
         for right in _privilege_escalations(container.get("securityContext") or {}):
             yield f"{here}: securityContext.{right} would give it more privileges than the broker has"
 

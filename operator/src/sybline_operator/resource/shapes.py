@@ -60,9 +60,7 @@ class Port(SchemaModelWithExtraFields):
     container_port: int = field("Number of the port.", minimum=1, maximum=65_535)
     host_port: int | None = field("Not allowed.", None, format="int32")
     rules = (
-        Rule(
-            "!has(self.hostPort) || self.hostPort == 0", "a container beside the broker may not take a port of the node"
-        ),
+        Rule("!has(self.hostPort) || self.hostPort == 0", "a sidecar container may not set hostPort"),
         Rule(
             f"!(self.containerPort in {list(PORTS.values())}) && (!has(self.name) || !(self.name in {list(PORTS)}))",
             "this port is the broker's",
@@ -114,12 +112,11 @@ class SecurityContext(SchemaModelWithExtraFields):
             "&& (!has(self.seccompProfile) || !has(self.seccompProfile.type) || self.seccompProfile.type != "
             "'Unconfined') && (!has(self.capabilities) || !has(self.capabilities.add) || "
             "self.capabilities.add.all(name, name == 'NET_BIND_SERVICE'))",
-            "a container beside the broker may not have more rights than the restricted pod security standard gives",
+            "a sidecar container must meet the restricted pod security standard",
         ),
         Rule(
             "!has(self.readOnlyRootFilesystem) || self.readOnlyRootFilesystem",
-            "a container beside the broker has a read-only root file system, as the broker has; mount an emptyDir "
-            "where it writes",
+            "a sidecar container must have a read-only root file system; mount an emptyDir where it writes",
         ),
     )
 
@@ -151,7 +148,7 @@ class Volume(SchemaModelWithExtraFields):
     host_path: Json | None = field("Not allowed.", None)
     rules = (
         _NOT_OWN_VOLUME,
-        Rule("!has(self.hostPath)", "a volume may not be a directory of the node"),
+        Rule("!has(self.hostPath)", "hostPath volumes are not allowed"),
     )
 
 

@@ -1,49 +1,41 @@
 """The spec of a SyblineCluster as frozen values, from which its CRD is generated."""
 
 from collections.abc import Iterator
-from datetime import timedelta
 from typing import Annotated, Any, Final, Literal
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator
 from pydantic.alias_generators import to_snake
 
 from sybline.addresses import default_amqp_port, default_management_port
 from sybline_operator.json_object import Json
 from sybline_operator.names import AMQP_PORT_NAME, MANAGEMENT_PORT_NAME
 from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
+from sybline_operator.resource.console import Console
 from sybline_operator.resource.logins import (
     LOGIN_DIRECTORY,
-    ConsoleOidc,
     Oidc,
     ServiceAccounts,
     login_settings,
     oidc_secret_values,
 )
-from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
+from sybline_operator.resource.metadata import CommonMetadata, UserEntries
 from sybline_operator.resource.part import (
     DnsLabel,
-    Duration,
     Name,
     ObjectName,
     Positive,
     SchemaModel,
     SecretKeyRef,
-    TimeZone,
 )
-from sybline_operator.resource.schema import Rule, Schema, field
+from sybline_operator.resource.pods import PodTemplate, Scheduling
+from sybline_operator.resource.restarts import Restarts
+from sybline_operator.resource.schema import Rule, field
 from sybline_operator.resource.services import ExternalService, Service
-from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_secret_values
-from sybline_operator.resource.shapes import Container, EnvVar, Peer, PullSecret, Resources, Volume
+from sybline_operator.resource.sessions import SecretValue, Sessions, redis_secret_values
+from sybline_operator.resource.shapes import Peer, PullSecret, Resources
+from sybline_operator.resource.tls import Tls
 
 DEFINITIONS_VOLUME: Final = "definitions"
-_LABEL: Final = "[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9])?"
-HOST_NAME: Final = rf"(\*\.)?{_LABEL}(\.{_LABEL})*"
-_HEX: Final = "[0-9A-Fa-f]{1,4}"
-_IPV4: Final = r"[0-9]{1,3}(\.[0-9]{1,3}){3}"
-_IPV6: Final = (
-    f"({_HEX}:){{7}}{_HEX}|({_HEX}:){{6}}{_IPV4}|({_HEX}(:{_HEX}){{0,6}})?::({_HEX}:){{0,6}}({_HEX}|{_IPV4})?"
-)
-HostOrAddress = Annotated[ObjectName, Schema(pattern=f"^({HOST_NAME}|{_IPV6})$")]
 
 
 def _group_by_section(config: Any) -> Any:
@@ -164,164 +156,10 @@ class Management(SchemaModel):
     )
 
 
-class Scheduling(SchemaModel):
-    """Where pods may run. The fields are those of Kubernetes."""
-
-    affinity: Json = field("Node and pod affinity.", {})
-    topology_spread_constraints: list[Json] | None = field(
-        "By default, members are spread over zones and nodes where possible. An empty list disables this, and also "
-        "the Degraded condition for members that share a node.",
-        None,
-        max_items=16,
-    )
-    tolerations: list[Json] = field("Tolerations of the pods.", [], max_items=64)
-    node_selector: Entries = field("Labels that a node must have.", {})
-    priority_class_name: str = field(
-        "PriorityClass of the pods, which decides the eviction order under node pressure.", "", max_length=253
-    )
-
-
-class PodTemplate(PodMetadata):
-    """Additions to each pod, as far as `pod_rules` allows them."""
-
-    env: list[Json] = field(
-        "Environment variables of the broker container, such as a proxy or a time zone. Broker settings are rejected "
-        "here; use spec.config.",
-        [],
-        shape=list[EnvVar],
-        max_items=64,
-    )
-    containers: list[Json] = field(
-        "Sidecar containers, such as a log shipper. They run with the broker's restrictions, and cannot mount its "
-        "volume or Secrets.",
-        [],
-        shape=list[Container],
-        max_items=8,
-    )
-    volumes: list[Json] = field(
-        "Volumes for the sidecars. They cannot replace the members' own volumes, or use hostPath.",
-        [],
-        shape=list[Volume],
-        max_items=16,
-    )
-    runtime_class_name: str = field("A RuntimeClass for the pods.", "", max_length=253)
-
-
-class IssuerRef(SchemaModel):
-    """An issuer of cert-manager."""
-
-    name: ObjectName = field("Name of the issuer.")
-    kind: str = field("Issuer, ClusterIssuer, or a kind of another group.", "Issuer", max_length=63)
-    group: str = field("API group of the kind.", "cert-manager.io", max_length=253)
-
-
 class PepperRef(SecretKeyRef):
     """A reference to the Secret value with the pepper for password hashes."""
 
     key: ObjectName = field("Key of the pepper in the Secret.", "pepper")
-
-
-class Tls(SchemaModel):
-    """Where certificates come from."""
-
-    mode: Literal["SelfSigned", "CertManager", "Secret", "Disabled"] = field(
-        "Source of the certificates. SelfSigned uses the operator's own CA, CertManager uses issuerRef, and Secret "
-        "uses secretName. Disabled turns TLS off. TLS cannot be enabled or disabled later.",
-        "SelfSigned",
-    )
-    issuer_ref: IssuerRef | None = field("The issuer of cert-manager that signs the certificates.", None)
-    secret_name: ObjectName = field(
-        "A Secret with tls.crt, tls.key and ca.crt. The certificate needs the names that "
-        "docs/operations/certificates.md lists.",
-        "",
-    )
-    client_auth: Literal["Required", "None"] = field(
-        "With Required, every client needs a certificate of the same CA, or of clientCASecretRef.", "None"
-    )
-    client_login: Literal["CommonName", "DistinguishedName", "DNS", "Email", "URI"] | None = field(
-        "The name in a client certificate that logs in as a user. Whoever gets a certificate of the CA can then "
-        "choose a user. By default, a certificate is no login.",
-        None,
-    )
-    client_ca_secret_ref: CaRef | None = field(
-        "Secret with the CAs that sign the certificates of clients. Only those can then log in by clientLogin.",
-        None,
-        alias="clientCASecretRef",
-    )
-    extra_names: list[HostOrAddress] = field(
-        "Additional host names or addresses, without ports, at which clients reach the Service.", [], max_items=32
-    )
-    duration: Duration = field(
-        "How long a certificate is valid, as in 2160h.", timedelta(hours=2160), pattern="^[0-9]{1,6}(h|m|s)$"
-    )
-    renew_before: Duration = field(
-        "How long before expiry a certificate is renewed; at least 5m.",
-        timedelta(hours=720),
-        pattern="^[0-9]{1,6}(h|m|s)$",
-    )
-    ca_duration: Duration = field(
-        "How long a CA of the operator is valid. The operator replaces it in two phases, before a certificate could "
-        "be valid for longer than the CA.",
-        timedelta(hours=87600),
-        pattern="^[0-9]{1,6}(h|m|s)$",
-    )
-    rotate_ca: str = field(
-        "Set a new value to rotate the CA. Only with SelfSigned.", "", alias="rotateCA", max_length=63
-    )
-    rules = (
-        Rule("self.mode != 'CertManager' || has(self.issuerRef)", "the mode CertManager needs tls.issuerRef"),
-        Rule("self.mode != 'Secret' || has(self.secretName)", "the mode Secret needs tls.secretName"),
-        Rule("self.mode == 'CertManager' || !has(self.issuerRef)", "tls.issuerRef is only for the mode CertManager"),
-        Rule("self.mode == 'Secret' || !has(self.secretName)", "tls.secretName is only for the mode Secret"),
-        Rule("duration(self.renewBefore) < duration(self.duration)", "tls.renewBefore must be less than tls.duration"),
-        Rule(
-            "duration(self.renewBefore) >= duration('5m')",
-            "tls.renewBefore must be at least 5m, because members and clients need some minutes to get a new "
-            "certificate",
-        ),
-        Rule("duration(self.duration) < duration(self.caDuration)", "tls.duration must be less than tls.caDuration"),
-    )
-
-    @property
-    def enabled(self) -> bool:
-        return self.mode != "Disabled"
-
-    @property
-    def client_ca(self) -> SecretValue | None:
-        if (ca := self.client_ca_secret_ref) is None:
-            return None
-        return SecretValue("spec.tls.clientCASecretRef", ca.name, ca.key, "login_ca_file", is_pem=True)
-
-
-class Window(SchemaModel):
-    """A maintenance window in which members may be restarted."""
-
-    days: list[Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]] = field(
-        "Days on which the window opens. Defaults to every day.", [], max_items=7
-    )
-    start: str = field(
-        "Local time at which the window opens, such as 02:30.", pattern="^([01][0-9]|2[0-3]):[0-5][0-9]$"
-    )
-    hours: Annotated[Positive, Field(le=24)] = field("Length of the window in hours.", maximum=24)
-    time_zone: TimeZone = field(
-        "Time zone of start, such as Europe/Berlin. Defaults to UTC.", "UTC", max_length=63, stored_default=None
-    )
-
-
-class Restarts(SchemaModel):
-    """When members may be restarted for a change."""
-
-    policy: Literal["Automatic", "Approval"] = field(
-        "With Automatic, a spec change restarts members at once, or in the next window if windows are set. With "
-        "Approval, the restart waits for the annotation sybline.io/approve-restart, or for a window.",
-        "Automatic",
-    )
-    windows: list[Window] = field(
-        "Weekly maintenance windows for pending restarts. Members that remain when a window closes wait for the next "
-        "one, or for an approval.",
-        [],
-        max_items=16,
-    )
 
 
 class Monitoring(SchemaModel):
@@ -335,47 +173,6 @@ class Monitoring(SchemaModel):
     )
     labels: UserEntries = field("Labels of the PodMonitor, by which Prometheus selects it.", {})
     interval: str = field("Scrape interval.", "30s", pattern="^[1-9][0-9]{0,3}(s|m)$")
-
-
-class ConsoleIngress(SchemaModel):
-    """How browsers reach the console from outside."""
-
-    host: ObjectName = field("Host name, such as console.example.com. Without it, no Ingress is created.", "")
-    path: str = field(
-        "Path prefix of the console, such as /sybline. The controller need not strip it. Defaults to /.",
-        "/",
-        pattern="^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?$",
-        min_length=1,
-        max_length=253,
-        stored_default=None,
-    )
-    https: bool = field(
-        "Accepts logins over HTTPS only. Set it if the certificate comes from an annotation or a load balancer; "
-        "tlsSecretName implies it.",
-        False,
-        stored_default=None,
-    )
-    class_name: ObjectName = field("IngressClass. Defaults to the default class.", "")
-    tls_secret_name: ObjectName = field(
-        "Secret with the certificate for the host. The console then accepts logins over HTTPS only.", ""
-    )
-    annotations: Entries = field("Annotations of the Ingress, for its controller.", {})
-
-
-class Console(SchemaModel):
-    """The web console."""
-
-    enabled: bool = field("Deploys the console. Reach it with `kubectl port-forward svc/<name>-console 8080`.", False)
-    secret_name: ObjectName = field(
-        "Secret with the client certificate that the console presents to members, in tls.crt and tls.key. Required "
-        "if tls.clientAuth is Required.",
-        "",
-    )
-    resources: Json = field("Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.", {})
-    oidc: ConsoleOidc | None = field("Single sign-on with the provider in spec.oidc.", None)
-    ingress: ConsoleIngress = field(
-        "An Ingress for browsers outside of the cluster.", ConsoleIngress(), stored_default={}
-    )
 
 
 class NetworkPolicy(SchemaModel):
