@@ -194,3 +194,24 @@ async def test_bindings_and_policy_for_hundreds_of_queues_are_applied_atomically
         api.log.on_applied(observe, is_awaited=lambda: False)
         await apply(client, json.dumps(new))
         assert seen == {(0, 0, False), (600, 1, False)}
+
+
+@pytest.mark.slow
+async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_retention_at_state_version_5() -> None:
+    def file(*patterns: str) -> str:
+        names = (f"{prefix}{number:0200}" for prefix in "ab" for number in range(170))
+        policies = {
+            name: {"pattern": pattern, "definition": {"max-age": "1Y"}}
+            for name, pattern in zip("pq", patterns, strict=True)
+        }
+        return json.dumps(
+            {"queues": {name: {"type": "stream", "retention_ms": 1000} for name in names}, "policies": policies}
+        )
+
+    async with cluster(5) as api:
+        tick_while_policies_are_pending(api)
+        await apply(client := log_in(api, "mover"), file("^a", "^b"))
+        seen: set[int] = set()
+        api.log.on_applied(lambda: seen.update(each.options.retention_ms for each in api.log.machine.queue_stats()))
+        await apply(client, file("^b", "^a"))
+        assert seen == {365 * 86_400_000}

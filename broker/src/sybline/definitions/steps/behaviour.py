@@ -32,7 +32,7 @@ class Behaviour(NamedTuple):
     @property
     def can_drop(self) -> bool:
         """Return whether a limit can remove a message that the queue has accepted."""
-        return self.overflow != "reject" or min(self.limits[: -len(_LENGTHS)]) < math.inf
+        return min(self.limits) < math.inf
 
     def covers(self, other: "Behaviour") -> bool:
         """Return whether this keeps or forwards every message that `other` does."""
@@ -62,6 +62,8 @@ def derive_behaviour(definition: QueueDefinition, policies: PolicyMatch) -> Beha
         options["dead_letter_exchange"], options["dead_letter_routing_key"], options["empty_dead_letter_routing_key"]
     )
     overflow = options["overflow"] if any(options[name] != BUILT_IN[name] for name in _LENGTHS) else "reject"
+    if overflow == "reject":  # The publisher gets an error, so no accepted message is lost.
+        options |= {name: BUILT_IN[name] for name in _LENGTHS}
     return Behaviour(
         target if any(target) or definition.dead_letters else None,
         tuple(math.inf if options[name] == BUILT_IN[name] else options[name] for name in _LIMITS),

@@ -22,7 +22,7 @@ from sybline.definitions.steps.vhost_model import EXCHANGES, Key, Step, VhostMod
 from sybline.definitions.vhosts import build_policy, plan_policy_deletion
 from sybline.exchange_kinds import kind_to_proto
 from sybline.state_machine.declared import policy_keys
-from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition
+from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
 from sybline.v1 import exchanges_pb2, queues_pb2, vhosts_pb2
 
 _LIMIT_OPTIONS: Final = {
@@ -34,6 +34,7 @@ _LIMIT_OPTIONS: Final = {
 }
 _RETENTION_OPTIONS: Final = {"max-length-bytes": "retention_bytes", policy_keys.MAX_AGE: "retention_ms"}
 _NO_EFFECT: Final = {"queue-version": 2}  # A policy needs a key. This one fits every kind of object.
+_LISTED_NAMES_MAX: Final = 100
 _PRIORITY_MAX: Final = 2**31 - 1
 
 
@@ -69,7 +70,7 @@ class Overrides:
             alike[section, node[0], json.dumps(self._widen_policies(section, node))].append(node[1])
         create, delete = list[Step](), list[Step]()
         for (section, apply_to, definitions), names in alike.items():
-            async for pattern in model.pacer.each(_list_patterns(names)):
+            async for pattern in model.pacer.each(self._list_patterns(apply_to, {*names})):
                 name, priority = next(self._names), min(model.highest_priority + 1, _PRIORITY_MAX)
                 entries = (build_policy_entry(pattern, each, apply_to, priority) for each in json.loads(definitions))
                 first, second = (self._put_policy(section, name, each) for each in entries)
@@ -77,7 +78,16 @@ class Overrides:
                 create.append(first)
                 switch += [second] if second.change != first.change else []
                 delete.append(self._to_step(plan_policy_deletion(section, name)))
-        return [widen, create, switch, narrow, delete]
+        return [widen, create, switch, delete + narrow]
+
+    def _list_patterns(self, section: str, names: set[str]) -> Iterator[str]:
+        """Yield patterns that match exactly these of the existing names."""
+        # The pattern of a policy can save many names, but also matches queues that are declared meanwhile.
+        for pattern, nodes in self._model.matches.items() if len(names) > _LISTED_NAMES_MAX else ():
+            if (matched := {name for kind, name in nodes if kind == section}) and matched <= names:
+                names -= matched
+                yield pattern
+        yield from _list_literal_patterns(sorted(names)) if names else ()
 
     def _to_step(self, change: Change) -> Step:
         step = self._model.to_step(replace(change, parts=0))
@@ -99,12 +109,10 @@ class Overrides:
             elif step.change.method == "Queues.DefineQueue":
                 request = build_redefinition(node[1], _widen_definition(value, own, other))
                 yield self._to_step(replace(step.change, request=request))
-            else:  # A dead-letter queue, whose last step sets only the options that change.
-                raised = {
-                    name: value
-                    for name, value in higher_limits(old, new).items()
-                    if value != higher_limits(old, old)[name]
-                }
+            else:  # A dead-letter queue. Its last step sets only the options that change, so no other may be set here.
+                had, gets = (derive_options(each, {}) for each in (model.values[node], step.value))
+                raised = {name: value for name, value in higher_limits(old, new).items() if had[name] != gets[name]}
+                raised |= {"overflow": "reject"} if gets["overflow"] == "reject" else {}
                 configure = queues_pb2.ConfigureQueueRequest(name=node[1], options=raised)
                 yield self._to_step(replace(step.change, method="Queues.ConfigureQueue", request=configure))
 
@@ -122,17 +130,15 @@ class Overrides:
             for key, name in options.items()
             if (key in old or key in new) and higher[name] != BUILT_IN[name]
         }
-        return [
-            {key: value for key, value in own.items() if key not in options and not key.startswith("dead-letter")}
-            | {
-                key: value
-                for key, value in (own if behaviour.target else other).items()
-                if key.startswith("dead-letter")
-            }
-            | raised
-            or _NO_EFFECT
-            for own, other, behaviour in ((old, new, model.old[node]), (new, old, model.new[node]))
-        ]
+        before, after = model.old[node], model.new[node]
+        definitions = []
+        for own, other, behaviour, opposite in ((old, new, before, after), (new, old, after, before)):
+            # These keys come from the other configuration if only that one forwards dead letters, or rejects when full.
+            borrowed = ("dead-letter",) * (behaviour.target is None) + ("overflow",) * (opposite.overflow == "reject")
+            kept = {key: value for key, value in own.items() if key not in options and not key.startswith(borrowed)}
+            kept |= {key: value for key, value in other.items() if key.startswith(borrowed)}
+            definitions.append(kept | raised or _NO_EFFECT)
+        return definitions
 
     def _join_alternates(self, node: Key) -> str:
         """Return an exchange that leads to the old and to the new alternate of a node, or "" if it has neither."""
@@ -161,12 +167,12 @@ def _widen_definition(definition: QueueDefinition, own: Behaviour, other: Behavi
             "drop_unroutable_dead_letters": all(each.drops_unroutable for each in (own, other) if each.target),
         }
     if any(options[name] != BUILT_IN[name] for name in ("max_messages", "max_bytes")) and definition.type != "stream":
-        options["overflow"] = own.overflow if own.overflow == other.overflow else "reject"
+        options["overflow"] = own.overflow
         options["limits_exclude_unacked"] = not (own.counts_unacked and other.counts_unacked)
     return definition.with_options(options)
 
 
-def _list_patterns(names: Iterable[str]) -> Iterator[str]:
+def _list_literal_patterns(names: Iterable[str]) -> Iterator[str]:
     """Yield patterns that together match exactly these names."""
     listed = ""
     for name in (re.sub(r"[\\.^$*+?()[\]{}|]", r"\\\g<0>", each) for each in names):

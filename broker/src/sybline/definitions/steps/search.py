@@ -17,7 +17,9 @@ class _Risk(Enum):
     """What a node that is ahead or behind means for the messages of other nodes."""
 
     LOSES = auto()
-    FORWARDS = auto()  # It sends its dead letters to its old or its new target, which must be able to keep them.
+    # It changes its dead-letter target, or which end it drops when full. No setting covers both, so such queues switch
+    # one after the other, while all other nodes are at their widest.
+    SWITCHES = auto()
 
 
 class _Preference(Enum):
@@ -103,14 +105,15 @@ class Search:
         return not behaviour.covers(self._model.old[node]), not behaviour.covers(self._model.new[node])
 
     def _risk_of(self, node: Key) -> _Risk | None:
-        old, new = self._model.old[node].target, self._model.new[node].target
+        old, new = self._model.old[node], self._model.new[node]
         if node[0] == EXCHANGES:
             return _Risk.LOSES
-        if old and new and old != new:
-            return _Risk.FORWARDS
+        has_other_target = old.target and new.target and old.target != new.target
+        if has_other_target or {old.overflow, new.overflow} == {"skip", "drop_oldest"}:
+            return _Risk.SWITCHES
         if self._rerouted is None or node in self._rerouted:
             return _Risk.LOSES
-        return _Risk.FORWARDS if old or new else None
+        return _Risk.SWITCHES if old.target or new.target else None
 
 
 def _conflict(ahead: Counter[_Risk | None], behind: Counter[_Risk | None]) -> bool:

@@ -52,7 +52,7 @@ class VhostModel:
         self._nodes: list[Key] = []
         self._without_policy: set[Key] = set()
         self._fanouts: dict[str, tuple[Target, ...]] = {}
-        self._matches: dict[str, list[Key]] = {}  # By pattern.
+        self.matches: dict[str, list[Key]] = {}  # By pattern.
         self._candidates = defaultdict[Key, dict[Key, set[str]]](dict)  # By node and policy, the patterns that match.
 
     async def load(self, current: Definitions, changes: Sequence[Change], others: Sequence[Change]) -> list[Step]:
@@ -147,13 +147,13 @@ class VhostModel:
 
     async def _find_matches(self, key: Key, policy: CompiledPolicy) -> list[Key]:
         pattern = policy.stored.pattern
-        if pattern not in self._matches:
-            self._matches[pattern] = [
+        if pattern not in self.matches:
+            self.matches[pattern] = [
                 node
                 async for node in self.pacer.each(self._nodes)
                 if node not in self._without_policy and policy.pattern.matches(node[1])
             ]
-        async for node in self.pacer.each(matches := self._matches[pattern]):
+        async for node in self.pacer.each(matches := self.matches[pattern]):
             self._candidates[node].setdefault(key, set()).add(pattern)
         return matches
 
