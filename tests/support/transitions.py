@@ -30,7 +30,7 @@ CONDITIONS: dict[str, tuple[int, dict[str, int]]] = {
         versions.KNOWN,
         {
             "sybline.limits.BATCH_MATCHING_STEPS_MAX": 1,
-            "sybline.state_machine.vhosts.policy_admin.STEPS_PER_ENTRY_MAX": 1,
+            "sybline.limits.ENTRY_MATCHING_STEPS_MAX": 1,
         },
     ),
 }

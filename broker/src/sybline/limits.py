@@ -108,6 +108,7 @@ RETENTION_MS_MAX: Final = 100 * 365 * 86_400_000  # The longest `retention_ms` o
 RETENTION_GRACE_MS_DEFAULT: Final = 600_000  # How long a lowered retention waits (`queues.retention_grace_s`).
 SEEK_MARGIN_MS: Final = 20  # A reader starts this long before its start time, because the cluster's clock runs behind.
 BATCH_MATCHING_STEPS_MAX: Final = 6_000_000  # Of about 1 us each, in which a batch applies its policies to all queues.
+ENTRY_MATCHING_STEPS_MAX: Final = 30_000  # The same for any other log entry. Ticks continue with the other queues.
 CHANGES_PER_BATCH_MAX: Final = 20_000  # The changes of policies, options and bindings that take effect together.
 QUEUE_BYTES_MAX: Final = (1 << 63) - 1  # The largest value of a queue's byte limit.
 BINDINGS_MAX: Final = 100_000  # The most bindings in a cluster.

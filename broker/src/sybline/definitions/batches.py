@@ -16,7 +16,7 @@ from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, POLICY_S
 from sybline.definitions.steps.order import plan_steps
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
 from sybline.queue_options import QueueOptions
-from sybline.state_machine.vhosts.change_batches import check_matching_cost
+from sybline.state_machine.vhosts.policies import batch_matching_budget, estimate_matching_steps
 from sybline.util.pacing import Pacer
 from sybline.v1 import queues_pb2, vhosts_pb2
 
@@ -76,7 +76,7 @@ async def fits_batch(
         else:
             after.pop((each.operator, each.name), None)
     compiled = [compile_stored_policy(each) async for each in Pacer().each(after.values())]
-    return check_matching_cost(queues, compiled, max_share) is None
+    return estimate_matching_steps(queues, compiled) <= batch_matching_budget(max_share)
 
 
 async def plan_calls(current: Definitions, changes: Iterable[Change]) -> list[Change]:

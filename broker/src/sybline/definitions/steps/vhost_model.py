@@ -8,6 +8,7 @@ from sybline import limits
 from sybline.definitions.model import (
     POLICY_SECTIONS,
     Change,
+    Definition,
     Definitions,
     InvalidDefinitions,
     queue_request_from_entry,
@@ -15,14 +16,12 @@ from sybline.definitions.model import (
 from sybline.definitions.steps.behaviour import Behaviour, Target, derive_behaviour
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
 from sybline.exchange_kinds import PREDECLARED
-from sybline.queue_options import QueueOptions
+from sybline.queue_options import InvalidOption, QueueOptions
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition
 from sybline.state_machine.declared.queue_requests import QueueRequest
-from sybline.state_machine.queues.options import estimate_matching_steps
-from sybline.state_machine.vhosts import policy_admin
-from sybline.state_machine.vhosts.policies import CompiledPolicy, PolicyMatch
+from sybline.state_machine.vhosts.policies import CompiledPolicy, PolicyMatch, estimate_matching_steps
 from sybline.util.pacing import Pacer
 
 Key: TypeAlias = tuple[str, str]  # The section of a definitions file, and a name.
@@ -76,13 +75,13 @@ class VhostModel:
         self.pattern_weight = sum(each.pattern.weight for each in policies)
         queues = (name for section, name in self._nodes if section == QUEUES)
         # Half of the budget is left for the patterns of temporary policies.
-        budget = policy_admin.STEPS_PER_ENTRY_MAX // 2
+        budget = limits.ENTRY_MATCHING_STEPS_MAX // 2
         self.applies_policies_gradually = estimate_matching_steps(queues, policies) > budget
         return steps
 
     async def _load_nodes(self, current: Definitions, others: Sequence[Change]) -> None:
         async for name, queue in self.pacer.each({**current.temporary_queues, **current.queues}.items()):
-            self.values[QUEUES, name] = queue_request_from_entry(queue).to_definition(QueueOptions())
+            self.values[QUEUES, name] = _read_definition(queue)
             is_dead_letter_queue = current.find_dead_letter_source(name) or not queue["routing_keys"]
             if is_dead_letter_queue or name.startswith(limits.DIRECT_REPLY_TO):
                 self._without_policy.add((QUEUES, name))
@@ -176,3 +175,12 @@ class VhostModel:
         if alternate == node[1] or (EXCHANGES, alternate) not in self.values:
             return Behaviour(None)
         return Behaviour(Target(alternate), onward=self._fanouts.get(alternate, ()))
+
+
+def _read_definition(queue: Definition) -> QueueDefinition:
+    request = queue_request_from_entry(queue)
+    try:
+        return request.to_definition(QueueOptions())
+    except InvalidOption:  # An earlier release has accepted it. The entry also has the options that result.
+        plain = QueueDefinition(type=request.type, dead_letters=request.dead_letters)
+        return plain.with_options(request.options.specified())

@@ -3,8 +3,6 @@
 These functions mutate the state while a command is applied, and cannot fail.
 """
 
-from collections.abc import Iterable
-from functools import reduce
 from typing import Final
 
 from sybline import limits
@@ -12,18 +10,15 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import StoredOptions
-from sybline.state_machine.patterns.matcher import SearchCost
 from sybline.state_machine.queues import flow_control
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
-from sybline.state_machine.vhosts.policies import NO_MATCH, CompiledPolicy, Policies, PolicyMatch
+from sybline.state_machine.vhosts.policies import CHANGE_STEPS, MATCH_STEPS, NO_MATCH, Policies, PolicyMatch
 
 _NOBODY: Final = Caller("", b"")
-_MATCH_STEPS: Final = 10  # Besides those of the patterns.
-_CHANGE_STEPS: Final = 300
 
 
 def upgrade_declaration(state: State, declared: Declared) -> Declared:
@@ -57,7 +52,7 @@ def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False)
         return steps
     moved_before = state.moved_dead_letters
     _apply_options(state, queue, declared, matched, _NOBODY, is_new=is_new)
-    return steps + _CHANGE_STEPS * (1 + state.moved_dead_letters - moved_before)
+    return steps + CHANGE_STEPS * (1 + state.moved_dead_letters - moved_before)
 
 
 def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
@@ -69,13 +64,7 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tupl
     if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
         return NO_MATCH, 1
     kind = declared.type.kind
-    return policies.match(name, kind), _MATCH_STEPS + policies.match_cost(name, kind)
-
-
-def estimate_matching_steps(queues: Iterable[str], policies: Iterable[CompiledPolicy]) -> int:
-    """Estimate the highest CPU cost of applying these policies to all these queues."""
-    cost = reduce(SearchCost.plus, [each.pattern for each in policies], SearchCost())
-    return sum([_MATCH_STEPS + _CHANGE_STEPS + cost.steps(name) for name in queues])
+    return policies.match(name, kind), MATCH_STEPS + policies.match_cost(name, kind)
 
 
 def derive_effective_options(declared: Declared, matched: PolicyMatch) -> StoredOptions:

@@ -12,12 +12,15 @@ from sybline import limits
 from sybline.state_machine.batches import Execute
 from sybline.state_machine.commands import AddBinding, AnyCommand, Bind, ChangeBatch, DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues.options import estimate_matching_steps
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.vhosts import policy_admin, shares
-from sybline.state_machine.vhosts.policies import CompiledPolicy, compile_policy
+from sybline.state_machine.vhosts import policy_admin
+from sybline.state_machine.vhosts.policies import (
+    batch_matching_budget,
+    compile_policy,
+    estimate_matching_steps,
+)
 from sybline.state_machine.vhosts.vhost import Vhost
 
 CHANGES_PER_SLICE: Final = 100
@@ -47,12 +50,9 @@ def validate_changes(
     return Done()
 
 
-def check_matching_cost(
-    queues: Iterable[str], policies: Iterable[CompiledPolicy], max_share: int | None
-) -> Rejected | None:
-    """Return a rejection if all traffic would wait too long while a batch applies these policies."""
-    most = shares.percent_of(limits.BATCH_MATCHING_STEPS_MAX, max_share or 100)
-    if estimate_matching_steps(queues, policies) > most:
+def _check_matching_cost(vhost: Vhost) -> Rejected | None:
+    most = batch_matching_budget(vhost.max_share)
+    if estimate_matching_steps(vhost.queues, vhost.policies.rows.values()) > most:
         return Rejected(Reason.LIMIT, "steps to match the queues with the policies in one batch", (most,))
     return None
 
@@ -67,7 +67,7 @@ def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) 
     undos: list[Callable[[], None]] = []
     rejected = yield from _apply_undoable(state, meta, batch, execute, undos)
     if rejected is None and has_policies:
-        rejected = check_matching_cost(vhost.queues, vhost.policies.rows.values(), vhost.max_share)
+        rejected = _check_matching_cost(vhost)
     if rejected is None and any(isinstance(each, Bind) for each in batch.commands):
         rejected = yield from _validate(state, meta, rest, execute)  # A dead-letter key may now need other permissions.
     if rejected is not None:

@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 from msgspec import msgpack, structs
 
+from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.commands import Policy
@@ -16,6 +17,8 @@ from sybline.state_machine.declared.flow_keys import (
 from sybline.state_machine.patterns import version4
 from sybline.state_machine.patterns.matcher import NamePattern, SearchCost, compile_pattern
 
+MATCH_STEPS: Final = 10  # Besides those of the patterns.
+CHANGE_STEPS: Final = 300  # Of changing the options of a queue.
 _POLICIES_PER_PAGE: Final = 32
 _COMPILERS: Final = {versions.VHOSTS: version4.compile_pattern, versions.PCRE_PATTERNS: compile_pattern}
 _Key = tuple[bool, str]  # Whether it is an operator policy, and its name.
@@ -54,6 +57,17 @@ def compile_policy(policy: Policy, version: int = versions.KNOWN) -> CompiledPol
     return CompiledPolicy(
         policy, pattern, definition, policy_keys.applicable_kinds(policy.apply_to, definition), syntax
     )
+
+
+def estimate_matching_steps(queues: Iterable[str], policies: Iterable[CompiledPolicy]) -> int:
+    """Estimate the highest CPU cost of applying these policies to all these queues."""
+    cost = reduce(SearchCost.plus, [each.pattern for each in policies], SearchCost())
+    return sum([MATCH_STEPS + CHANGE_STEPS + cost.steps(name) for name in queues])
+
+
+def batch_matching_budget(max_share: int | None) -> int:
+    """Return the steps for which all traffic may wait while a batch applies the policies of a virtual host."""
+    return limits.BATCH_MATCHING_STEPS_MAX * (max_share or 100) // 100
 
 
 class PolicyMatch(NamedTuple):

@@ -17,7 +17,6 @@ from sybline.state_machine.vhosts.policies import compile_policy
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _ALREADY: Final = Done(changed=False)
-STEPS_PER_ENTRY_MAX: Final = 30_000  # Each takes at most about 1 us.
 
 
 def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision:
@@ -97,7 +96,7 @@ def refresh_policies_in_next_vhost(state: State) -> None:
 
 def apply_policies_to_stale_queues(state: State, vhost: Vhost) -> None:
     """Apply the current policies to a bounded number of the queues that a policy change has not reached yet."""
-    steps = STEPS_PER_ENTRY_MAX
+    steps = limits.ENTRY_MATCHING_STEPS_MAX
     while vhost.stale_queues and steps > 0:
         queue = state.numbers.get(vhost.stale_queues.pop())
         steps -= 1 if queue is None else options.apply_matching_policies(state, queue)
