@@ -162,9 +162,12 @@ class World:
         await self.settle()
         assert (self.kubernetes.writes, self.machine.applied_index) == before
 
+    async def reconcile_once(self) -> float | None:
+        return await asyncio.to_thread(self._reconciler.reconcile, *KEY)
+
     async def settle(self) -> float | None:
         """Run two rounds, which is what an orphan needs, and return the seconds until the next reconcile."""
         for _ in range(2):
             self.now_s += limits.TOPOLOGY_ROUND_S
-            again_s = await asyncio.to_thread(self._reconciler.reconcile, *KEY)
+            again_s = await self.reconcile_once()
         return again_s

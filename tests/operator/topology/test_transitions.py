@@ -6,6 +6,8 @@ from typing import Any
 import pytest
 
 from sybline.definitions.batches import is_batchable
+from sybline.errors import MembersTooOld
+from sybline.state_machine.versions import required_state_version
 from sybline_operator.topology.brokers import Broker, unreachable
 from tests.operator.topology_world import World
 from tests.support.transitions import (
@@ -91,3 +93,39 @@ async def test_interrupted_repair_of_drift_loses_nothing_that_both_old_and_new_k
     assert {world.reason(path) for path in new} == {"Applied"}
     vhost = world.machine._state.vhosts[0]
     assert "transition" not in repr([*vhost.policies.rows, *vhost.exchanges.named, *vhost.exchanges.bindings.items()])
+
+
+@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+async def test_policy_edit_waits_three_seconds_for_the_rest_of_its_sync_while_retention_has_no_grace_period(
+    world: World,
+) -> None:
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
+    world.queue("s", name="s", type="stream")
+    await world.settle()
+    with checking_every_step(world.api):
+        default = world.policy("default", definition={"max-age": "1s"})
+        assert await world.reconcile_once() == 3
+        world.policy("exemption", definition={"max-age": "1Y"}, priority=1)
+        world.now_s += 3
+        await world.reconcile_once()
+    assert world.reason(default) == "Applied"
+
+
+@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+async def test_edit_that_needs_a_later_state_version_is_reported_and_blocks_no_other_edit(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    propose = world.api.log.propose
+
+    async def propose_if_supported(command: Any, *, deadline_s: float) -> Any:
+        if required_state_version(command) > 5:
+            raise MembersTooOld("the state version is held")
+        return await propose(command, deadline_s=deadline_s)
+
+    monkeypatch.setattr(world.api.log, "propose", propose_if_supported)
+    paths = world.queue("a"), world.queue("b")
+    await world.settle()
+    world.queue("a", paused=True)
+    world.queue("b", maxMessages=5)
+    await world.settle()
+    assert [*map(world.reason, paths)] == ["MembersTooOld", "Applied"]

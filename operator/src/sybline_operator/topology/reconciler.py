@@ -242,6 +242,8 @@ class _Reconcile:
         progress.failed.clear()
         if progress.next_s is None:
             progress.next_s = self._index.clock() + limits.TOPOLOGY_ROUND_S
+        if progress.deferred_since_s.keys() - self._batched and not is_stale:
+            return limits.ORPHAN_DELAY_S
         if progress.slow and not is_stale:
             return limits.TOPOLOGY_RETRY_S
         return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
@@ -318,7 +320,8 @@ class _Reconcile:
         """Apply each virtual host's edits and deletions as one batch, and yield the edited resources.
 
         Deleting a policy or binding takes effect after a grace period of ORPHAN_DELAY_S. The batch waits up to that
-        long, so that the edits and the deletion are applied atomically.
+        long, so that the edits and the deletion are applied atomically. Before state version 6, a new edit of a
+        policy or a stream waits likewise for the rest of its sync, because a lowered retention has no grace period.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
         deleted = [*self._find_deletions(resources)] if topology.has_safe_changes else []
@@ -339,10 +342,15 @@ class _Reconcile:
                 progress.tidy.add(name)
         progress.tidy -= by_vhost.keys()
         self._batched = topology.vhosts.keys() - by_vhost.keys()
-        progress.deferred_since_s = {each.vhost: progress.deferred_since_s.get(each.vhost, now_s) for each in waiting}
+        deferred = {each.vhost for each in waiting}
+        if not topology.has_batches:
+            deferred.update(topology.vhost_key(each.vhost) for each in edits if self._may_lower_retention(each))
+        progress.deferred_since_s = {name: progress.deferred_since_s.get(name, now_s) for name in deferred}
         for name, own in by_vhost.items():
             if progress.deferred_since_s.get(name, -math.inf) + limits.ORPHAN_DELAY_S > self._began_s:
                 continue
+            if not any(each.vhost == name for each in waiting):
+                progress.deferred_since_s.pop(name, None)
             self._may_act()
             began_s, gone = (
                 self._index.clock(),
@@ -358,6 +366,17 @@ class _Reconcile:
                 self._unsafe |= {each.owner: error for each in own}
             self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
             yield from own
+
+    def _may_lower_retention(self, edit: Resource) -> bool:
+        if edit.status.get("observedGeneration") == edit.metadata["generation"] or edit.kind not in (
+            POLICY_KIND,
+            QUEUE_KIND,
+        ):
+            return False
+        queues = self._topology.find_vhost(edit.vhost).queues
+        return any(
+            each.HasField("stream") for each in (queues.values() if edit.kind == POLICY_KIND else [queues[edit.target]])
+        )
 
     def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
         """Yield the policies and bindings that are to be deleted."""

@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.vhosts import VhostAdministration
+from sybline.errors import MembersTooOld
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -71,6 +72,8 @@ class ChangeAdministration:
                 await asyncio.sleep(0)
                 if (rejected := self._context.machine().check_changes(part, now_ms)) is not None:
                     raise rejection_error(rejected)
+                if max(map(versions.required_state_version, part.commands)) > self._context.machine().version:
+                    raise MembersTooOld("`sybline members list` shows what holds the state version back")
             preview = self._context.machine().preview_changes(batch, now_ms)
             return (await self._build_dry_run_report(call, commands, preview)).SerializeToString()
         await self._gate.execute(call, ChangeBatch(call.caller, commands))
