@@ -65,6 +65,11 @@ jobs:
       - if: matrix.suite == 'core'
         run: make e2e
       - if: matrix.suite == 'long'
+        name: Test backups in S3, which the container of the job `test` skips
+        run: >-
+          .venv/bin/pytest -m "" tests/broker/backup tests/integration/test_backup.py
+          tests/integration/test_backup_interference.py
+      - if: matrix.suite == 'long'
         run: make e2e LONG=1
       - if: matrix.suite == 'crash'
         name: Route to the pods, because the crash matrix runs the operator on this machine
