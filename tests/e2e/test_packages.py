@@ -106,7 +106,7 @@ def test_examples_pass_strict_validation(api: KubernetesApi, names: Names, examp
 
 @pytest.mark.parametrize("case", [case for case in FORBIDDEN if case.by_definition], ids=lambda case: str(case.name))
 def test_crd_rejects_unsafe_specs(api: KubernetesApi, names: Names, case: Forbidden) -> None:
-    with pytest.raises(ApiError, match=r"operator's|broker|node|rights|setting"):
+    with pytest.raises(ApiError, match=r"operator's|broker|sidecar|hostPath|setting"):
         api.apply(cluster(names, **case.spec))
 
 
