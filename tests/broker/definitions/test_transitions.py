@@ -147,6 +147,26 @@ async def test_file_applied_again_after_an_interruption_loses_nothing_that_both_
         assert "transition" not in repr(await fetch_definitions(client.call))
 
 
+@pytest.mark.parametrize("kind", ["direct", "topic", "fanout", "headers"])
+@pytest.mark.parametrize("direction", [1, -1])
+async def test_both_queues_get_every_message_while_bindings_replace_an_alternate_or_the_reverse(
+    kind: str, direction: int
+) -> None:
+    both = "[{queue: q0, routing_key: a}, {queue: q1, routing_key: a}]"
+    old, new = (
+        f"""
+        queues: {{q0: {{}}, q1: {{}}}}
+        exchanges: {{x0: {{kind: {kind}, alternate: x1, bindings: {own}}}, x1: {{kind: direct, bindings: {both}}}}}
+        """
+        for own in ("[]", both)[::direction]
+    )
+    async with cluster(5) as api:
+        await apply(client := log_in(api, "mover"), old)
+        with checking_every_step(api):
+            await apply(client, new)
+        assert await apply(client, new) == []
+
+
 async def test_file_without_a_safe_order_is_rejected_before_any_change() -> None:
     def file(first: str, second: str) -> str:  # No temporary policy can outrank these.
         return f"""

@@ -69,7 +69,7 @@ class VhostAdministration:
 
     async def list_policies(self, call: Call, _: pb.ListPoliciesRequest) -> bytes:
         """Return the policies and the operator policies."""
-        shown = map(_policy_to_proto, await self._operations.list_policies(call))
+        shown = map(policy_to_proto, await self._operations.list_policies(call))
         return pb.ListPoliciesResponse(policies=shown).SerializeToString()
 
     async def put_policy(self, call: Call, request: pb.PutPolicyRequest) -> bytes:
@@ -106,7 +106,8 @@ class VhostAdministration:
         return b""
 
 
-def _policy_to_proto(policy: Policy) -> pb.Policy:
+def policy_to_proto(policy: Policy) -> pb.Policy:
+    """Convert a stored policy to its protobuf message."""
     return pb.Policy(
         name=policy.name,
         pattern=policy.pattern,

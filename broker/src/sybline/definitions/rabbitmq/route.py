@@ -18,6 +18,7 @@ import structlog
 from starlette.responses import Response
 
 from sybline import limits
+from sybline.api.admin.vhosts import policy_to_proto
 from sybline.definitions.batches import build_batch, fits_batch, is_batchable, merge_queue_changes
 from sybline.definitions.changes import plan_vhost_contents
 from sybline.definitions.execution import make_change
@@ -49,7 +50,7 @@ from sybline.rest.calls import Dispatch
 from sybline.service.errors import TrustedText
 from sybline.state_machine import versions
 from sybline.util.text import escape_controls
-from sybline.v1 import admin_pb2, vhosts_pb2
+from sybline.v1 import admin_pb2
 
 log = structlog.get_logger(__name__)
 
@@ -189,14 +190,14 @@ class _Import:
                 ):
                     if outcome is not None:
                         raise outcome
-        if batched is not None:
+        if batched or (batched is not None and vhost.bindings):  # Then only temporary bindings may be left to remove.
             await self._apply_together(await request.enter_vhost(vhost.name), merge_queue_changes(batched.values()))
 
     async def _apply_together(self, scope: ManagementRequest, changes: list[Change]) -> None:
         vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
         call = partial(self._call, vhost=vhost)
         queues, max_share, version = scope.names.queue_names(), scope.names.max_share, scope.machine.version
-        policies = (await call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())).policies
+        policies = map(policy_to_proto, scope.names.policies())
         if version >= versions.CHANGE_BATCHES and await fits_batch(changes, queues, policies, max_share):
             calls = [build_batch(changes)] if changes else []
         else:
