@@ -235,3 +235,26 @@ async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_r
         api.log.on_applied(lambda: seen.update(each.options.retention_ms for each in api.log.machine.queue_stats()))
         await apply(client, file("^b", "^a"))
         assert seen == {365 * 86_400_000}
+
+
+@pytest.mark.parametrize(("by_policy", "prefixes"), [(False, {"bank", "shop"}), (True, {"new"})])
+async def test_temporary_exchange_is_internal_and_carries_no_messages_under_the_prefix_of_another_tenant(
+    by_policy: bool, prefixes: set[str]
+) -> None:
+    def file(alternate: str) -> str:
+        names, plain = ("bank.events", "shop.".ljust(255, "x")), {"kind": "direct"}
+        exchanges = dict.fromkeys(names, plain if by_policy else plain | {"alternate": alternate})
+        policies = {
+            name: {"pattern": name, "definition": {"alternate-exchange": alternate}}
+            for name in ("bank", "shop") * by_policy
+        }
+        return json.dumps(
+            {"queues": {"q": {}}, "exchanges": {"old": plain, "new": plain} | exchanges, "policies": policies}
+        )
+
+    async with cluster(5) as api:
+        await apply(client := log_in(api, "mover"), file("old"))
+        calls = (await plan_changes(client.call, read(file("new")), delete=False)).calls
+    created: list[Any] = [each.request for each in calls if each.method == "Exchanges.CreateExchange"]
+    assert {each.name.partition(".")[0] for each in created} == prefixes
+    assert all(each.internal for each in created)

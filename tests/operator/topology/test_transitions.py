@@ -129,3 +129,53 @@ async def test_edit_that_needs_a_later_state_version_is_reported_and_blocks_no_o
     world.queue("b", maxMessages=5)
     await world.settle()
     assert [*map(world.reason, paths)] == ["MembersTooOld", "Applied"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+async def test_edits_without_a_safe_order_block_only_the_edits_that_depend_on_them(world: World) -> None:
+    def put_policies(*patterns: str) -> list[str]:  # No temporary policy can outrank these.
+        return [
+            world.policy(name, pattern=pattern, applyTo="streams", priority=2**31 - 1, definition={"max-age": age})
+            for name, pattern, age in zip("pqr", (*patterns, "."), ("1Y", "1Y", "1s"), strict=True)
+        ]
+
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
+    for name in "st":
+        world.queue(name, name=name, type="stream")
+    world.queue("orders")
+    world.queue("other")
+    world.exchange("events")
+    world.binding("moved")
+    put_policies("^s", "^t")
+    await world.settle()
+    blocked = [*put_policies("^t", "^s")[:2], world.binding("moved", destination="s")]
+    free = [world.queue("other", maxMessages=5), world.binding("added", destination="t")]
+    with checking_every_step(world.api):
+        await world.settle()
+    assert [*map(world.reason, blocked + free)] == ["Rejected"] * 3 + ["Applied"] * 2
+    assert world.machine._state.vhosts[0].exchanges.count_bindings_to("shop.orders") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+async def test_rejected_temporary_policy_leaves_no_exchange_and_blocks_no_unrelated_edit(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def put_policies(*alternates: str) -> list[str]:
+        return [
+            world.policy(name, pattern=name, applyTo="exchanges", definition={"alternate-exchange": alternate})
+            for name, alternate in zip("ab", alternates, strict=True)
+        ]
+
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
+    for name in "abxy":
+        world.exchange(name, name=name)
+    world.queue("other")
+    put_policies("x", "y")
+    await world.settle()
+    monkeypatch.setattr("sybline.limits.POLICIES_MAX", 2)
+    paths = [*put_policies("y", "x"), world.queue("other", maxMessages=5)]
+    await world.settle()
+    assert [*map(world.reason, paths)] == ["Rejected", "Rejected", "Applied"]
+    assert {*world.machine._state.vhosts[0].exchanges.named} == {*"abxy"}

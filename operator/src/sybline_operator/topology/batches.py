@@ -7,7 +7,7 @@ records ownership, and reports the errors of the resources that were left out.
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import structlog
@@ -23,7 +23,8 @@ from sybline.definitions.batches import (
 )
 from sybline.definitions.execution import STILL_PENDING, WAITS_MAX, is_pending
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions
-from sybline.definitions.steps.cleanup import plan_cleanup
+from sybline.definitions.steps.cleanup import plan_cleanup, plan_unused_exchange_deletions
+from sybline.definitions.steps.independence import split_independent
 from sybline.definitions.steps.order import plan_steps
 from sybline.definitions.vhosts import compile_stored_policy
 from sybline.v1.vhosts_pb2 import PutPolicyRequest
@@ -37,9 +38,8 @@ from sybline_operator.topology.queues import plan_queue
 from sybline_operator.topology.resources import ClusterUnavailable, NotReady, OwnedObject, Reason, Resource
 
 log = structlog.get_logger(__name__)
-_MARK: Final = (
-    "sybline-operator-transition"  # Not that of files, so that neither removes the other's temporary objects.
-)
+# Not the mark of files, so that neither removes the other's temporary objects.
+_MARK: Final = "sybline-operator-transition"
 _ADDITIONS: Final = ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind")
 
 
@@ -83,12 +83,14 @@ def apply_together(
     resources: Sequence[Resource],
     deleted: Sequence[OwnedObject],
     may_act: Callable[[], None],
-) -> None:
+) -> dict[str, NotReady]:
     """Apply `resources` and delete `deleted`, but skip the resources that the broker rejects.
+
+    Return the errors of the resources that would put messages at risk, by owner. They must not be applied individually.
 
     Raises:
         ClusterUnavailable: the cluster does not respond.
-        NotReady: the changes cannot be made without a risk to messages, so they must not be made individually either.
+        NotReady: the changes are unfinished, and none of them may be made individually.
     """
     planned = _plan_resources(topology, vhost, resources)
     existing = {each.owner for each in topology.existing}
@@ -102,12 +104,17 @@ def apply_together(
     changes = [each for group in groups for each in group]
     is_resumed = has_temporary_objects(topology, vhost, changes)
     if not is_resumed and not needs_batch(changes, len(vhost.queues)):
-        return
+        return {}
     changes = _changes_passing_dry_run(vhost, groups)
     if not is_resumed and topology.has_batches and _try_batch(vhost, _batchable(changes)):
-        return
-    while rejected := _apply_in_steps(topology, vhost, changes, may_act):
-        changes = [each for each in changes if each.action not in rejected]
+        return {}
+    steps = _StepwiseApplier(topology, vhost, may_act)
+    if steps.try_changes(changes, removes_leftovers=True) is None:
+        return {}
+    try:
+        return steps.apply_groups(asyncio.run(split_independent(topology.read_contents(vhost), changes)))
+    except InvalidDefinitions as error:
+        raise NotReady(Reason.REJECTED, str(error)) from error
 
 
 def _batchable(changes: Iterable[Change]) -> list[Change]:
@@ -174,25 +181,62 @@ def _send_batch(vhost: Vhost, batch: Change) -> None:
     vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)
 
 
-def _apply_in_steps(topology: Topology, vhost: Vhost, changes: list[Change], may_act: Callable[[], None]) -> set[str]:
-    """Make the changes one by one. If the broker rejects some, stop in a safe state and return their resources."""
-    current, owners = topology.read_contents(vhost), {each.action for each in changes}
-    changes = changes + plan_cleanup(current, changes, mark=_MARK)
-    later = [each for each in changes if not is_batchable(each.method, each.request)]
-    try:
-        steps = asyncio.run(plan_steps(current, _batchable(changes), later, mark=_MARK))
-    except InvalidDefinitions as error:
-        raise NotReady(Reason.REJECTED, str(error)) from error
-    rejected: set[str] = set()
-    for step in (*steps, *(each for each in later if each.is_cleanup)):
-        if rejected and not (step.parts and step.method in _ADDITIONS):
-            break
-        may_act()
+class _Unsafe(NotReady):
+    """The changes have no safe order, or the broker rejects a temporary object that they need."""
+
+
+@dataclass(frozen=True, slots=True)
+class _StepwiseApplier:
+    topology: Topology
+    vhost: Vhost
+    may_act: Callable[[], None]
+
+    def apply_groups(self, groups: list[list[Change]]) -> dict[str, NotReady]:
+        """Apply independent groups, bisecting to find the unsafe ones, and return the errors of those by owner."""
+        errors: dict[str, NotReady] = {}
+        for half in filter(None, (groups[: len(groups) // 2], groups[len(groups) // 2 :])):
+            changes = [each for group in half for each in group]
+            # What earlier steps have left may protect the messages of another group.
+            if error := self.try_changes(changes, removes_leftovers=False):
+                errors |= self.apply_groups(half) if len(half) > 1 else {each.action: error for each in changes}
+        return errors
+
+    def try_changes(self, changes: list[Change], *, removes_leftovers: bool) -> NotReady | None:
+        """Make the changes that the broker accepts, or stop in a safe state and return why."""
         try:
-            if all(is_pending(vhost.call(step.method, step.request)) for _ in range(WAITS_MAX)):
-                raise NotReady(Reason.WAITING, STILL_PENDING)
-        except Rejected as error:
-            if step.action not in owners:
-                raise NotReady(error.reason, f"{step.action}: {error}") from error
-            rejected.add(step.action)
-    return rejected
+            while rejected := self._take_steps(changes, removes_leftovers=removes_leftovers):
+                changes = [each for each in changes if each.action not in rejected]
+        except _Unsafe as error:
+            log.warning("changes_not_applied", vhost=self.vhost.about.name, reason=str(error))
+            return error
+        return None
+
+    def _take_steps(self, changes: list[Change], *, removes_leftovers: bool) -> set[str]:
+        """Make the changes one by one. If the broker rejects some, stop in a safe state and return their resources."""
+        current, owners = self.topology.read_contents(self.vhost), {each.action for each in changes}
+        if removes_leftovers:
+            changes = changes + plan_cleanup(current, changes, mark=_MARK)
+        later = [each for each in changes if not is_batchable(each.method, each.request)]
+        try:
+            steps = asyncio.run(plan_steps(current, _batchable(changes), later, mark=_MARK))
+        except InvalidDefinitions as error:
+            raise _Unsafe(Reason.REJECTED, str(error)) from error
+        rejected: set[str] = set()
+        for step in (*steps, *(each for each in later if each.is_cleanup)):
+            if rejected and not (step.parts and step.method in _ADDITIONS):
+                break
+            try:
+                self._make_change(step)
+            except Rejected as error:
+                if step.action not in owners:
+                    # Otherwise, every attempt would leave more of them.
+                    for each in plan_unused_exchange_deletions(self.topology.read_contents(self.vhost), _MARK):
+                        self._make_change(each)
+                    raise _Unsafe(error.reason, f"{step.action}: {error}") from error
+                rejected.add(step.action)
+        return rejected
+
+    def _make_change(self, change: Change) -> None:
+        self.may_act()
+        if all(is_pending(self.vhost.call(change.method, change.request)) for _ in range(WAITS_MAX)):
+            raise NotReady(Reason.WAITING, STILL_PENDING)

@@ -278,12 +278,13 @@ class _Reconcile:
                 yield each
             elif each.target in listed and self._index.clock() < self._ends_s:
                 self._create_user_without_secret(each)
-        yield from (each for each in self._apply_batches([*edits.values()], resources) if each.owner not in slow)
+        for each in self._apply_batches([*edits.values()], resources):
+            del edits[each.owner]  # Those that remain wait for their batch.
+            yield from () if each.owner in slow else [each]
         yield from filter(_is_new_user, others)
         yield from (each for each in others if each.owner not in changed)
-        for each in sorted((each for each in due if each.owner in slow), key=lambda each: slow[each.owner]):
-            if each.owner not in edits or self._topology.vhost_key(each.vhost) in self._batched:
-                yield each
+        last = (each for each in due if each.owner in slow and each.owner not in edits)
+        yield from sorted(last, key=lambda each: slow[each.owner])
 
     def _find_changed(self, due: list[Resource]) -> set[str]:
         """Return the owners of the resources that were edited, or whose objects have drifted."""
@@ -357,8 +358,9 @@ class _Reconcile:
                 [each for each in deleted if each.vhost == name and each not in waiting],
             )
             try:
-                apply_together(topology, topology.vhosts[name], own, gone, self._may_act)
-                self._batched.add(name)
+                unsafe = apply_together(topology, topology.vhosts[name], own, gone, self._may_act)
+                self._unsafe |= unsafe
+                self._batched.update(() if unsafe else [name])
             except ClusterUnavailable:
                 raise
             except NotReady as error:

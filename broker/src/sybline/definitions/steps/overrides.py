@@ -35,6 +35,7 @@ _LIMIT_OPTIONS: Final = {
 _RETENTION_OPTIONS: Final = {"max-length-bytes": "retention_bytes", policy_keys.MAX_AGE: "retention_ms"}
 _NO_EFFECT: Final = {"queue-version": 2}  # A policy needs a key. This one fits every kind of object.
 _LISTED_NAMES_MAX: Final = 100
+_PREFIX_BYTES_MAX: Final = 200  # It leaves room for the mark in the name of an exchange.
 _PRIORITY_MAX: Final = 2**31 - 1
 
 
@@ -46,7 +47,7 @@ class Overrides:
         self._model = model
         taken = {name.rpartition(".")[2] for _, name in model.values}
         self._names = (name for number in count(1) if (name := f"{mark}-{number}") not in taken)
-        self._fanouts: dict[tuple[str, str], str] = {}
+        self._fanouts: dict[tuple[str, ...], str] = {}
         self.setup: list[Change] = []
         self.cleanup: list[Change] = []
         self.pattern_weight = 0
@@ -120,7 +121,7 @@ class Overrides:
         """Return the definitions of a node's temporary policy, with the old and with the new dead-letter target."""
         model, level = self._model, POLICY_SECTIONS.index(section)
         if node[0] == EXCHANGES:
-            alternate = "" if level else self._join_alternates(node)
+            alternate = "" if level else self._join_alternates(node, is_shared=True)
             return [{policy_keys.ALTERNATE: alternate} if alternate else _NO_EFFECT] * 2
         old, new = (json.loads(policy.definition) if (policy := each[node][level]) else {} for each in model.policies)
         options = _RETENTION_OPTIONS if model.values[node].type == "stream" else _LIMIT_OPTIONS
@@ -140,20 +141,22 @@ class Overrides:
             definitions.append(kept | raised or _NO_EFFECT)
         return definitions
 
-    def _join_alternates(self, node: Key) -> str:
+    def _join_alternates(self, node: Key, *, is_shared: bool = False) -> str:
         """Return an exchange that leads to the old and to the new alternate of a node, or "" if it has neither."""
         old, new = self._model.old[node].target, self._model.new[node].target
         if old is None or new is None or old == new:
             return target.exchange if (target := old or new) else ""
-        if (ends := (old.exchange, new.exchange)) not in self._fanouts:
-            # The prefix keeps it within the permissions of a user who may configure only some names.
-            name = self._fanouts[ends] = f"{node[1].removeprefix('amq.')}.{next(self._names)}"
+        # Permissions go by name, so it is named after an exchange whose readers get all of its messages anyway.
+        prefix, ends = new.exchange if is_shared else node[1], (old.exchange, new.exchange)
+        if (key := (prefix, *ends)) not in self._fanouts:
+            prefix = prefix.removeprefix("amq.").encode()[:_PREFIX_BYTES_MAX].decode(errors="ignore")
+            name = self._fanouts[key] = f"{prefix}.{next(self._names)}"
             self._model.add_fanout(name, (old, new))
-            request = exchanges_pb2.CreateExchangeRequest(name=name, kind=kind_to_proto("fanout"))
+            request = exchanges_pb2.CreateExchangeRequest(name=name, kind=kind_to_proto("fanout"), internal=True)
             self.setup.append(Change(f"create the temporary exchange {name}", "Exchanges.CreateExchange", request))
             self.setup += (DefinedBinding(name, "", "", end, "").bind() for end in ends)
             self.cleanup.append(plan_exchange_deletion(name))
-        return self._fanouts[ends]
+        return self._fanouts[key]
 
 
 def _widen_definition(definition: QueueDefinition, own: Behaviour, other: Behaviour) -> QueueDefinition:

@@ -20,7 +20,7 @@ class Routes:
 
     def __init__(self, model: VhostModel) -> None:
         self._old, self._new, self._pacer = model.old, model.new, model.pacer
-        self._successors: _Edges = defaultdict(set)
+        self.successors: _Edges = defaultdict(set)
         self._fed: set[Key] = set()  # The nodes that an exchange passes messages to.
         self._kinds: dict[str, str] = {**PREDECLARED}
         self._bound = defaultdict[str, list[DefinedBinding]](list)  # These three are by exchange.
@@ -46,7 +46,7 @@ class Routes:
                 self._connect(node, target)
                 if is_rebound or old != self._new[node]:
                     self.rerouted.add(target)
-        self.rerouted = _reach(self._successors, self.rerouted)
+        self.rerouted = find_reachable(self.successors, self.rerouted)
 
     def _add_change(self, current: Definitions, method: str, request: Any) -> None:
         match method:
@@ -68,9 +68,17 @@ class Routes:
                 self.rerouted.update((_KEYS, key) for key in current.queues[request.name]["routing_keys"])
 
     def _connect(self, source: Key, destination: Key) -> None:
-        self._successors[source].add(destination)
+        self.successors[source].add(destination)
         if source[0] == EXCHANGES:
             self._fed.add(destination)
+
+    def is_harmless(self, change: Change) -> bool:
+        """Return whether a change takes no message from any route, whichever other changes are made."""
+        if change.method != "Exchanges.Bind":
+            return change.method in ("Queues.SetQueueAccess", "Queues.BindQueue")
+        node = EXCHANGES, DefinedBinding.of(change.request).exchange
+        has_alternate = any(node in side and side[node].target for side in (self._old, self._new))
+        return not has_alternate and self._kinds.get(node[1]) != "consistent_hash"
 
     async def plan_temporary_bindings(self, mark: str) -> tuple[list[DefinedBinding], list[DefinedBinding]]:
         """Return the bindings to alternates that must accompany the added bindings, and those for the removed ones.
@@ -93,7 +101,7 @@ class Routes:
         """Return whether each of the changed bindings keeps a message, in a queue that the alternate cannot reach."""
         if self._old[exchange] != self._new[exchange] or exchange in self._fed:
             return False
-        fallback = _reach(self._successors, _list_targets(exchange, self._old[exchange]))
+        fallback = find_reachable(self.successors, _list_targets(exchange, self._old[exchange]))
         return all(
             node[0] == QUEUES
             and node not in fallback
@@ -130,7 +138,8 @@ def _list_targets(node: Key, behaviour: Behaviour) -> Iterator[Key]:
         yield QUEUES, node[1] + limits.DEAD_LETTER_SUFFIX
 
 
-def _reach(edges: _Edges, starts: Iterable[Key]) -> set[Key]:
+def find_reachable(edges: _Edges, starts: Iterable[Key]) -> set[Key]:
+    """Return `starts` and all nodes that they lead to."""
     reached = {*starts}
     waiting = [*reached]
     while waiting:

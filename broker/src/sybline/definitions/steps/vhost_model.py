@@ -154,11 +154,14 @@ class VhostModel:
             ]
         async for node in self.pacer.each(matches := self.matches[pattern]):
             self._candidates[node].setdefault(key, set()).add(pattern)
-        return matches
+        return [node for node in matches if self._kind_of(node) in policy.kinds]
+
+    def _kind_of(self, node: Key) -> str:
+        return policy_keys.EXCHANGE if node[0] == EXCHANGES else TYPES[self.values[node].type].kind
 
     def _match_policies(self, node: Key) -> PolicyMatch:
         """Return the policy and the operator policy that a node has now."""
-        kind = policy_keys.EXCHANGE if node[0] == EXCHANGES else TYPES[self.values[node].type].kind
+        kind = self._kind_of(node)
         matching = [
             policy.stored
             for key, patterns in self._candidates[node].items()
