@@ -21,6 +21,7 @@ from tests.support.replicas import batch, frame
 
 SEEDS = range(first := int(os.environ.get("SEED") or 1), first + int(os.environ.get("N") or 3))
 QUEUES, STREAM, EXCHANGES, KEYS = ("q0", "q1", "q2"), "s", ("x0", "x1", "x2"), ("a", "b")
+_PUBLISHED = 3
 # What keeps the changes from taking effect together: the state version, and the limits to lower.
 CONDITIONS: dict[str, tuple[int, dict[str, int]]] = {
     "one batch": (versions.KNOWN, {}),
@@ -99,7 +100,7 @@ def checking_every_step(api: Api) -> Iterator[None]:
     api.log.on_applied(lambda: states.append(Checkpoint(api.log.machine)))
     yield
     for exchange, key in product(("", *EXCHANGES), KEYS):
-        publish = frame(api.admin, *[(key, b"new")] * 3, exchanges=(exchange,))
+        publish = frame(api.admin, *[(key, b"new")] * _PUBLISHED, exchanges=(exchange,))
         old, *between, new = (_count_kept(each.load(), publish) for each in (*states, states[-1]))
         for (step, kept), name in product(enumerate(between, 1), old):
             assert kept[name] >= min(old[name], new[name]), f"after entry {step}, {name} loses {exchange}/{key}"
@@ -111,4 +112,5 @@ def _count_kept(machine: StateMachine, publish: c.Enqueue) -> dict[str, int]:
     for after_ms, command in ((0, ending), (0, publish), *((ms, c.Tick()) for ms in (1_000, 2_000, 3_000, 60_000))):
         machine.apply(Meta(machine.applied_index + 1, 1, now_ms + after_ms, 0, 0, 0), command)
     kept = dict.fromkeys(QUEUES, 0) | {each.name: each.ready + each.retained for each in machine.queue_stats()}
-    return kept | {"every queue": max(kept[name] for name in QUEUES)}
+    # Dead letters can bring a queue further copies of the same messages.
+    return kept | {"every queue": min(_PUBLISHED, max(kept[name] for name in QUEUES))}

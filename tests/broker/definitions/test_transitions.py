@@ -258,3 +258,21 @@ async def test_temporary_exchange_is_internal_and_carries_no_messages_under_the_
     created: list[Any] = [each.request for each in calls if each.method == "Exchanges.CreateExchange"]
     assert {each.name.partition(".")[0] for each in created} == prefixes
     assert all(each.internal for each in created)
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+async def test_queue_does_not_expire_with_messages_that_its_length_limit_would_have_forwarded(direction: int) -> None:
+    old, new = (
+        f"""
+        queues:
+          q0: {{type: classic, routing_keys: [a], arguments: {{x-dead-letter-exchange: x0, x-max-length: {length}}}}}
+          q1: {{}}
+        exchanges: {{x0: {{kind: fanout, bindings: [{{queue: q1}}]}}}}
+        policies: {{p: {{pattern: q0, definition: {{expires: {expires_ms}}}}}}}
+        """
+        for length, expires_ms in ((100, 900_000), (1, 1_000))[::direction]
+    )
+    async with cluster(5) as api:
+        await apply(client := log_in(api, "mover"), old)
+        with checking_every_step(api):
+            await apply(client, new)

@@ -9,6 +9,7 @@ from sybline.state_machine.vhosts.policies import PolicyMatch
 
 _LENGTHS: Final = ("max_messages", "max_bytes")
 _LIMITS: Final = ("message_ttl_ms", "expires_ms", "max_attempts", "retention_ms", "retention_bytes", *_LENGTHS)
+_EXPIRY: Final = _LIMITS.index("expires_ms")
 
 
 class Target(NamedTuple):
@@ -48,6 +49,10 @@ class Behaviour(NamedTuple):
         """Return whether this loses only messages that `old` or `new` loses too."""
         if old.target and new.target and self.limits[0] > max(old.limits[0], new.limits[0]):
             return False  # A message keeps the TTL that it got, so it would be stranded in a delay queue.
+        expiring, lasting = sorted((old, new), key=lambda each: each.limits[_EXPIRY])
+        is_wider = any(own > others for own, others in zip(self.limits, expiring.limits, strict=True))
+        if expiring.target and is_wider and self.limits[_EXPIRY] < lasting.limits[_EXPIRY]:
+            return False  # The queue would expire with messages that the lower limits forward as dead letters.
         if self.target == old.target == new.target:
             lowest = tuple(map(min, old.limits, new.limits))
             old, new = old._replace(limits=lowest), new._replace(limits=lowest)

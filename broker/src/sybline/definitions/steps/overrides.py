@@ -79,7 +79,7 @@ class Overrides:
                 create.append(first)
                 switch += [second] if second.change != first.change else []
                 delete.append(self._to_step(plan_policy_deletion(section, name)))
-        return [widen, create, switch, delete + narrow]
+        return [widen + create, switch, delete + narrow]
 
     def _list_patterns(self, section: str, names: set[str]) -> Iterator[str]:
         """Yield patterns that match exactly these of the existing names."""
