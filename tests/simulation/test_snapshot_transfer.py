@@ -43,6 +43,9 @@ def stage() -> Stage:
         stage.exchange(LEADER, 2)
         stage.exchange(LEADER, 3)
     stage.finish_background(LEADER)
+    for _ in range(3):  # The mirrors of the control files must not take the space that a test leaves.
+        stage.nodes[BEHIND].tick()
+        stage.finish_background(BEHIND)
     stage.lose()
     pass_heartbeats(stage, 1)  # the leader learns the base, and sends the first chunk
     return stage

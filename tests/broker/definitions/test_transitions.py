@@ -132,7 +132,7 @@ async def test_batch_that_exceeds_a_limit_only_in_total_changes_nothing(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sorted({*SEEDS, 176, 182}))  # These two widen a queue that expires.
 async def test_file_applied_again_after_an_interruption_loses_nothing_that_both_old_and_new_keep(seed: int) -> None:
     rng = random.Random(seed)
     old, new = json.dumps(random_state(rng)), json.dumps(random_state(rng))

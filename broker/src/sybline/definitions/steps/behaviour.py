@@ -39,24 +39,26 @@ class Behaviour(NamedTuple):
         """Return whether this keeps or forwards every message that `other` does."""
         return (
             all(own >= others for own, others in zip(self.limits, other.limits, strict=True))
+            and not self.expires_with_dead_letters_of(other)
             and self.overflow in ("reject", other.overflow)
             and self.counts_unacked <= other.counts_unacked
             and other.target in (None, self.target, *self.onward)
             and (other.target is None or self.drops_unroutable <= other.drops_unroutable)
         )
 
+    def expires_with_dead_letters_of(self, other: "Behaviour") -> bool:
+        """Return whether this queue can expire with messages that the lower limits of `other` forward."""
+        is_wider = any(own > other.limits[at] for at, own in enumerate(self.limits) if at != _EXPIRY)
+        return other.target is not None and is_wider and self.limits[_EXPIRY] < math.inf
+
     def is_safe_between(self, old: "Behaviour", new: "Behaviour") -> bool:
         """Return whether this loses only messages that `old` or `new` loses too."""
         if old.target and new.target and self.limits[0] > max(old.limits[0], new.limits[0]):
             return False  # A message keeps the TTL that it got, so it would be stranded in a delay queue.
-        expiring, lasting = sorted((old, new), key=lambda each: each.limits[_EXPIRY])
-        is_wider = any(own > others for own, others in zip(self.limits, expiring.limits, strict=True))
-        if expiring.target and is_wider and self.limits[_EXPIRY] < lasting.limits[_EXPIRY]:
-            return False  # The queue would expire with messages that the lower limits forward as dead letters.
+        ends = [old, new]
         if self.target == old.target == new.target:
-            lowest = tuple(map(min, old.limits, new.limits))
-            old, new = old._replace(limits=lowest), new._replace(limits=lowest)
-        return self.covers(old) or self.covers(new)
+            ends += [each._replace(limits=tuple(map(min, old.limits, new.limits))) for each in ends]
+        return any(map(self.covers, ends))
 
 
 @lru_cache(maxsize=256)  # Most queues are alike.
@@ -79,6 +81,9 @@ def derive_behaviour(definition: QueueDefinition, policies: PolicyMatch) -> Beha
 
 
 def higher_limits(one: Behaviour, other: Behaviour) -> dict[str, Any]:
-    """Return the higher value of each limit, by the name of its option."""
-    values = zip(_LIMITS, map(max, one.limits, other.limits), strict=True)
+    """Return the higher value of each limit, by the name of its option. Expiry is lifted if it could lose messages."""
+    highest = list(map(max, one.limits, other.limits))
+    if any(map(one._replace(limits=tuple(highest)).expires_with_dead_letters_of, (one, other))):
+        highest[_EXPIRY] = math.inf
+    values = zip(_LIMITS, highest, strict=True)
     return {name: BUILT_IN[name] if value == math.inf else value for name, value in values}

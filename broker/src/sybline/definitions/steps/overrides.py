@@ -56,7 +56,9 @@ class Overrides:
         """Return `steps` between the stages that widen the nodes, and those that narrow them."""
         model = self._model
         widen, narrow, switch = list[Step](), list[Step](), list[Step]()
-        overridden: set[tuple[str, Key]] = set()
+        overridden = {
+            (section, node) async for node in model.pacer.each(nodes) for section in self._find_expiries(node)
+        }
         async for step in model.pacer.each(steps):
             if step.key in nodes:
                 first, second = self._plan_interim_definitions(step)
@@ -80,6 +82,14 @@ class Overrides:
                 switch += [second] if second.change != first.change else []
                 delete.append(self._to_step(plan_policy_deletion(section, name)))
         return [widen + create, switch, delete + narrow]
+
+    def _find_expiries(self, node: Key) -> Iterator[str]:
+        """Yield the sections whose policy, changed or not, sets an expiry that must be lifted for the node."""
+        model = self._model
+        if node[0] != EXCHANGES and not higher_limits(model.old[node], model.new[node])["expires_ms"]:
+            for section, policy in zip(POLICY_SECTIONS, model.policies[0][node], strict=True):
+                if policy and "expires" in json.loads(policy.definition):
+                    yield section
 
     def _list_patterns(self, section: str, names: set[str]) -> Iterator[str]:
         """Yield patterns that match exactly these of the existing names."""
