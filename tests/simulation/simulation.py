@@ -39,6 +39,7 @@ FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
 EXTENDED_S_MAX = 120.0
 LOOK_S = 0.2
+PHASE_SHIFT_S = 0.001
 INSTALL_STEPS = 120  # about as many file operations as an installation takes
 CALM_S = 2.0  # several election time-outs
 GROUP_COMMIT_LINGER_S = (0.0, 0.002, 0.02)
@@ -251,6 +252,9 @@ class Simulation:
                 probe = self._probe()
             elif self._is_settled():
                 return
+            elif any(host.has_turn_planned for host in self.hosts.values()):
+                # A periodic timer may be in phase with these checks, and would then make a member look busy at each.
+                self.events.run_until(self.events.now_s + PHASE_SHIFT_S)
         raise Violation("no agreement", self._describe())
 
     def _probe(self) -> int | None:
