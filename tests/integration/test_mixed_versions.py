@@ -220,6 +220,12 @@ async def assert_rollback_fails(cluster: Cluster, earlier: Release) -> None:
     member.program = earlier.program
     member.start()
     assert await asyncio.to_thread(member.wait_stopped) in (START_STATUS, FAIL_STOP_STATUS)
+    # It stops at the mirrors first. Following its advice must neither let it start nor harm the later release.
+    assert "/mirror-" in member.log_text().splitlines()[-1]
+    for mirror in member.data_dir.glob("group-0/gen-*/mirror-*"):
+        mirror.unlink()
+    member.start()
+    assert await asyncio.to_thread(member.wait_stopped) in (START_STATUS, FAIL_STOP_STATUS)
     assert "the checkpoint cannot be read by this version" in member.log_text().splitlines()[-1]
     member.program = THIS.program
     await cluster.restart()
