@@ -1,6 +1,7 @@
 """A member with a damaged log recovers. On an empty disk it is a new member, and never the old one (C-7)."""
 
 import asyncio
+import mmap
 import shutil
 from pathlib import Path
 
@@ -8,7 +9,8 @@ import pytest
 
 from tests.support.admin_cli import id_at, members
 from tests.support.client import logged_in
-from tests.support.cluster import Cluster, Member
+from tests.support.cluster import STEADY, Cluster, Member
+from tests.support.small_disks import BTRFS_BYTES, SmallDisks
 from tests.support.stored_member import START_STATUS, MemberEnded, require_clear
 from tests.support.waiting import WaitTimedOut, wait_for
 
@@ -55,6 +57,29 @@ async def test_cluster_recovers_if_each_member_has_a_different_corrupt_log_recor
             await cluster.wait_serving(number)
         async with await logged_in(cluster[3].address) as client:
             assert await client.drain(QUEUE) == bodies
+
+
+async def test_scrub_finds_damage_on_the_device_that_the_page_cache_hides(tmp_path: Path) -> None:
+    body = b"<only the device has the flipped bit>"
+    settings = {**STEADY, "SYBLINE_STORAGE__SCRUB_INTERVAL_S": "1"}
+    with (
+        SmallDisks(tmp_path / "disks", 1, file_system="btrfs", disk_bytes=BTRFS_BYTES) as disks,
+        Cluster(tmp_path / "members", settings=settings) as cluster,
+    ):
+        cluster[1].environment["DATA_DIR"] = str(disks.data_dir(1))
+        await cluster.start_and_wait()
+        await publish(cluster, 1, [body])
+        segment = max(disks.data_dir(1).glob("group-0/gen-*/log-*"))
+        with disks.device(1).open("r+b") as file, mmap.mmap(file.fileno(), 0) as device:
+            await wait_for(lambda: device.find(body) >= 0, what="the message on the device")
+            async with await logged_in(cluster[1].address) as client:  # Later writes must not renew its block.
+                await client.publish_batch([(QUEUE, bytes(20_000))])
+            assert body in segment.read_bytes(), "the page cache has the intact message"
+            while (at := device.find(body)) >= 0:  # Copy-on-write leaves earlier versions of a block.
+                device[at] ^= 1
+        await wait_for(lambda: "damage_repaired" in cluster[1].log_text(), what="a repair")
+        async with await logged_in(cluster[1].address) as client:
+            assert await client.drain(QUEUE) == [body, bytes(20_000)]
 
 
 def wipe_and_restart(member: Member) -> None:

@@ -10,12 +10,11 @@ import pytest
 from tests.support.client import Client, logged_in
 from tests.support.cluster import STEADY, Cluster
 from tests.support.refusals import refused
-from tests.support.small_disks import MIB, SmallDisks
+from tests.support.small_disks import BTRFS_BYTES, SmallDisks
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 QUEUE = "full-disk"
-BTRFS_BYTES = 512 * MIB  # btrfs takes a part of it for itself
 PASSING = (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE)
 
 

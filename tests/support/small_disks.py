@@ -18,6 +18,7 @@ from tests.support.waiting import HANG_S
 MIB = 1024 * 1024
 # With room for a segment, its reserve and some more; a disk of this size is low below 5 % of it.
 DISK_BYTES = 192 * MIB
+BTRFS_BYTES = 512 * MIB  # btrfs takes a part of it for itself
 FILL_BYTES = (MIB, 4096)  # written until nothing more fits: large pieces, then single pages
 FREE_BYTES_MAX = 256 * 1024  # of a full btrfs, which keeps some pages for itself
 FileSystem = Literal["tmpfs", "btrfs"]
@@ -77,6 +78,10 @@ class SmallDisks:
     def data_dir(self, member: int) -> Path:
         """Return where the member keeps its log; nothing else may be in it."""
         return self._paths[member] / "data"
+
+    def device(self, member: int) -> Path:
+        """Return the image file of a btrfs. A write to it changes the disk, but not the page cache of its files."""
+        return self._places[member].with_suffix(".image")
 
     def free_bytes(self, member: int) -> int:
         """Return what is left."""

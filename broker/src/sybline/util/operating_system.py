@@ -51,6 +51,7 @@ def read_uncached(descriptor: int, offset: int, size: int) -> bytes:
     skipped, flags = offset % mmap.PAGESIZE, fcntl.fcntl(descriptor, fcntl.F_GETFL)
     # Offset, length and memory must all be aligned.
     with mmap.mmap(-1, -(-(skipped + size) // mmap.PAGESIZE) * mmap.PAGESIZE) as buffer:
+        buffer.write(bytes(len(buffer)))  # If its pages are not mapped yet, btrfs reads the page cache instead.
         try:
             fcntl.fcntl(descriptor, fcntl.F_SETFL, flags | os.O_DIRECT)
             end = os.preadv(descriptor, [buffer], offset - skipped)
