@@ -1,10 +1,13 @@
 """Checksums detect an entry that is corrupted between the leader and a disk."""
 
 import zlib
+from functools import partial
 
 import pytest
 
+from sybline.replication.raft import messages
 from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_with_checksums
+from sybline.storage.log import records
 from sybline.storage.log.records import (
     COMMAND,
     NO_OP,
@@ -14,6 +17,7 @@ from sybline.storage.log.records import (
     decode_entry,
     encode_records,
 )
+from tests.simulation.mutation import Edit
 
 SOUND = ChecksummedEntry(8, 2, COMMAND, b"pay 10", zlib.crc32(b"pay 10"))
 ALTERED = ChecksummedEntry(8, 2, COMMAND, b"pay 90", SOUND.checksum)
@@ -43,3 +47,30 @@ def test_record_checksum_fails_if_the_payload_changed_after_the_leader_appended_
     written: Entry, read: Entry | None
 ) -> None:
     assert decode_entry(b"".join(encode_records(77, 0, 0, [written])), RECORD_BYTES, 77) == read
+
+
+@pytest.mark.parametrize(
+    ("edit", "test"),
+    [
+        (
+            Edit(messages, "_decode_append", "_CRC.unpack_from(body, at)[0] != crc", "False"),
+            test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader,
+        ),
+        (
+            Edit(messages, "encode_with_checksums", "payload_checksum(entry)", "crc32(entry.payload)"),
+            test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader,
+        ),
+        (
+            Edit(messages, "_unwrap_checksummed_frame", "crc32(inner, kind) != crc", "False"),
+            partial(test_every_flipped_bit_of_a_frame_is_rejected, Propose(b"pay 10")),
+        ),
+        (
+            Edit(records, "encode_records", "payload_checksum(record)", "crc32(record.payload)"),
+            partial(test_record_checksum_fails_if_the_payload_changed_after_the_leader_appended_it, ALTERED, None),
+        ),
+    ],
+    ids=lambda each: getattr(each, "function", ""),
+)
+def test_mutation_of_each_checksum_rule_is_detected(edit, test):
+    with edit.applied(), pytest.raises((AssertionError, pytest.fail.Exception)):
+        test()

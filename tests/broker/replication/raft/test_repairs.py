@@ -17,6 +17,7 @@ from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.replication.raft.messages import HealthReport
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.repairs import Repairs
+from sybline.replication.raft.repair.scrubber import Scrubber
 from sybline.state_machine import commands as c
 from sybline.storage.checkpoints import checkpoint_store
 from sybline.storage.errors import CorruptData
@@ -455,3 +456,30 @@ def test_mutation_test_catches_a_repair_during_a_compaction():
     edit = Edit(Repairs, "_run", "while store.is_compacting:", "while False:")
     with edit.applied(), pytest.raises(AssertionError, match="2 == 1"):
         test_repair_waits_for_a_running_compaction_of_the_same_file()
+
+
+@pytest.mark.parametrize(
+    ("edit", "test"),
+    [
+        (
+            Edit(Scrubber, "_load_progress", 'int(fields["index"])', "0"),
+            test_scrub_position_and_time_since_the_last_full_scrub_survive_restarts,
+        ),
+        (
+            Edit(Scrubber, "_load_progress", 'int(fields["passed_ms"])', "self._core.clock.wall_ms()"),
+            test_scrub_position_and_time_since_the_last_full_scrub_survive_restarts,
+        ),
+        (
+            Edit(Scrubber, "_load_progress", 'str(fields["damaged"])', '""'),
+            lambda _monkeypatch: test_repair_needs_no_quorum_and_the_damage_count_survives_a_restart(),
+        ),
+        (
+            Edit(Scrubber, "_check_bodies", "journal.report_missing_entry(min(missing))", "pass"),
+            test_scrub_detects_a_body_that_compaction_wrongly_removed_and_it_is_repaired,
+        ),
+    ],
+    ids=["position", "age", "alert", "needed bodies"],
+)
+def test_mutation_of_each_scrubbing_rule_is_detected(edit, test, monkeypatch):
+    with edit.applied(), pytest.raises(AssertionError):
+        test(monkeypatch)
