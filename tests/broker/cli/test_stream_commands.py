@@ -197,3 +197,14 @@ async def test_retention_change_reports_what_it_deletes(broker: sybline.Broker, 
     await broker.publish_many("q", [b"x"] * 5)
     shown = (await typed('policies set cap q {"max-length":2,"expires":60000}'))[1]
     assert ("q is 3 messages above its limit" in shown, "q expires with its 5 messages" in shown) == (True, True), shown
+
+
+async def test_change_that_drops_parked_dead_letters_reports_them(broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q", dead_letter_routing_key="nowhere")
+    await broker.publish_many("q", [b"x"] * 3)
+    async with broker.consume("q") as consumer:
+        for _ in range(3):
+            await (await anext(consumer)).reject()
+    assert "no message is deleted" in (await typed("queues update q --max-messages 50 --dry-run"))[1]
+    shown = (await typed("queues update q --drop-unroutable-dead-letters --dry-run"))[1]
+    assert "queue q deletes up to 3 messages at once" in shown

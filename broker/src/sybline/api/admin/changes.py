@@ -142,6 +142,7 @@ class ChangeAdministration:
             "retention": f"the retention of stream {queue} deletes {counted} {when}",
             "overflow": f"queue {queue} is {counted} above its limit, and drops its oldest as new ones arrive",
             "expiry": f"queue {queue} expires with its {counted} if it stays unused",
+            "unroutable": f"queue {queue} deletes up to {counted} at once: parked dead letters that reach no queue",
         }
         return pb.ExpectedLoss(queue=queue, cause=cause, messages=messages, text=texts[cause])
 

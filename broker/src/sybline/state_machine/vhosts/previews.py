@@ -3,13 +3,13 @@
 from typing import Literal, NamedTuple, TypeAlias
 
 from sybline.state_machine.commands import ChangeBatch, ConfigureQueue, DeletePolicy, PutPolicy
-from sybline.state_machine.declared.stored_options import StoredOptions
+from sybline.state_machine.declared.stored_options import Options, StoredOptions
 from sybline.state_machine.queues import admin, options
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.policies import NO_MATCH, Policies, PolicyMatch, compile_policy
 
-Cause: TypeAlias = Literal["retention", "overflow", "expiry"]
+Cause: TypeAlias = Literal["retention", "overflow", "expiry", "unroutable"]
 
 
 class QueuePreview(NamedTuple):
@@ -51,6 +51,8 @@ class ChangePreview:
         expires_ms = after.features.expires_ms
         if expires_ms and not 0 < queue.options.expires_ms <= expires_ms:
             losses["expiry"] = queue.total
+        if queue.parked.messages and _dropping_route(after.features) not in (None, _dropping_route(queue.options)):
+            losses["unroutable"] = queue.parked.messages  # An upper bound, because routing them may need the log.
         return QueuePreview(matched, losses)
 
     def _count_excess(self, queue: Queue, stored: StoredOptions) -> int:
@@ -62,3 +64,10 @@ class ChangePreview:
             return 0
         fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size
         return max(0, queue.total - queue.leased.messages * features.limits_exclude_unacked - min(config.size, fitting))
+
+
+def _dropping_route(options: Options) -> tuple[str, str, bool] | None:
+    """Return the route of dead letters if unroutable ones are dropped, and None if they are parked."""
+    if options.drop_unroutable_dead_letters and options.routes_dead_letters:
+        return options.dead_letter_exchange, options.dead_letter_routing_key, options.keeps_routing_keys
+    return None
