@@ -133,3 +133,11 @@ def test_obsolete_files_are_still_deleted_if_the_completion_callback_of_a_deleti
     remove_dead(target)
     assert not target.is_removing_files
     assert len(generations(disk)) == 1
+
+
+def test_hidden_file_among_the_segments_does_not_prevent_a_start(disk: SimulatedDisk, target: Journal) -> None:
+    target.close()
+    hidden = GROUP / generations(disk)[0] / ".nfs000000000001"
+    disk.create(hidden).close()
+    assert journal_on(disk, member=2).last == 20
+    assert disk.exists(hidden)

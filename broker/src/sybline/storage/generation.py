@@ -105,7 +105,7 @@ def classify_file_names(path: Path, names: Iterable[str]) -> GenerationNames:
     """Classify the file names of the generation directory `path` by kind.
 
     Raises:
-        ForeignData: there is an unknown file.
+        ForeignData: there is an unknown file that is not hidden.
     """
     segments, checkpoints, leftovers, cold, sidecars, mirrors = [], [], [], [], [], []
     for name in names:
@@ -121,7 +121,7 @@ def classify_file_names(path: Path, names: Iterable[str]) -> GenerationNames:
             sidecars.append(owner)
         elif name == RESERVE_NAME or name.endswith(".tmp"):
             leftovers.append(name)
-        elif name != RECOVERING_NAME:
+        elif name != RECOVERING_NAME and not name.startswith("."):  # NFS and desktops leave hidden files.
             raise ForeignData(path / name, 0, "unexpected file in the log directory", "Move it away.")
     return GenerationNames(sorted(segments), checkpoints, cold, sidecars, leftovers, mirrors)
 
