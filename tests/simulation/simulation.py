@@ -37,6 +37,7 @@ from tests.simulation.violation import PROVES_NOTHING, Violation
 
 FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
+REPAIR_S = 60.0  # Instead, after damage: finding it can take two passes of the scrub on a slow disk.
 EXTENDED_S_MAX = 120.0
 LOOK_S = 0.2
 PHASE_SHIFT_S = 0.001
@@ -242,9 +243,13 @@ class Simulation:
 
     # ------------------------------------------------------------------ agreement
 
+    @property
+    def _settle_s(self) -> float:
+        return REPAIR_S if self._configuration.has_damage else SETTLE_S
+
     def _agree(self) -> None:
         """Within a bounded time a new write is acknowledged and all members have applied the same."""
-        deadline_s = self.events.now_s + SETTLE_S
+        deadline_s = self.events.now_s + self._settle_s
         probe: int | None = None
         while self.events.now_s < deadline_s:
             self.events.run_until(self.events.now_s + LOOK_S)
@@ -317,7 +322,7 @@ class Simulation:
     def _describe(self) -> str:
         latest = self.checker.memberships.latest
         lines = [
-            f"{SETTLE_S:g} s after the last fault, committed {self.checker.last_committed}, "
+            f"{self._settle_s:g} s after the last fault, committed {self.checker.last_committed}, "
             f"members {latest.configuration}"
         ]
         for host in self.hosts.values():
