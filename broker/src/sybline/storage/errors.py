@@ -5,7 +5,8 @@ import errno
 from collections.abc import Iterator
 from pathlib import Path
 
-DAMAGE_ERRORS = frozenset({errno.EIO, errno.ENOENT, errno.EBADMSG})  # Unlike, for example, too many open files.
+# Unlike, for example, too many open files. ext4 and XFS report corrupt metadata as EUCLEAN, which only Linux has.
+DAMAGE_ERRORS = frozenset({errno.EIO, errno.ENOENT, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
 REPAIR_ADVICE = "Start the member: it repairs this if a good copy exists (docs/operations/damaged-data.md)."
 REJOIN_ADVICE = (
     "Restore the disk, or remove this member from the cluster and add it again as a new one with an empty "

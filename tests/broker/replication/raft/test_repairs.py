@@ -1,6 +1,7 @@
 """Damaged files are repaired from peers. Results are compared with the published messages."""
 
 import errno
+import os
 import random
 from hashlib import sha256
 from unittest import mock
@@ -211,14 +212,15 @@ def test_scrub_detects_a_body_that_compaction_wrongly_removed_and_it_is_repaired
     scene.require_everything()
 
 
-def test_file_with_read_errors_is_repaired_from_peers(monkeypatch):
+@pytest.mark.parametrize("code", [errno.EIO, getattr(errno, "EUCLEAN", errno.EBADMSG)])
+def test_file_with_read_errors_is_repaired_from_peers(code, monkeypatch):
     scene = Scene()
     member, read = scene.followers[0], SimulatedFile.read_at
     path, _ = scene.place(member, "segment")
 
     def fail(file, offset, size):
         if file._path == path and file._disk is member.disk:
-            raise OSError(errno.EIO, "Input/output error")
+            raise OSError(code, os.strerror(code))
         return read(file, offset, size)
 
     monkeypatch.setattr(SimulatedFile, "read_at", fail)
@@ -288,15 +290,19 @@ def test_members_checkpoint_and_restart_with_a_lost_stream_index_page_and_can_di
         assert member.findings() == []
 
 
-def test_removing_the_last_undamaged_voter_is_rejected():
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_removing_the_last_undamaged_voter_needs_force(is_stopped):
     cluster = SteppedCluster()
     node, (damaged, sound) = cluster.leader.node, cluster.followers
+    if is_stopped:
+        sound.stop()
+        cluster.tick(200)
     node.health.integrity = Integrity(damaged_files=1)
     node.health.on_report(damaged.number, HealthReport(integrity=node.health.integrity))
     arguments = {"expected_version": node.configuration.version, "done": lambda _: None}
     with pytest.raises(ChangeRejected, match="last good copy"):
         node.change_members(Remove(sound.number), **arguments)
-    node.change_members(Remove(damaged.number), **arguments)
+    node.change_members(Remove((sound if is_stopped else damaged).number), force=is_stopped, **arguments)
 
 
 def test_backup_verify_finds_a_missing_body_despite_valid_checksums(tmp_path):

@@ -346,7 +346,11 @@ async def _promote(session: _MembersCommandContext) -> CommandResult:
     "remove",
     "remove a member permanently",
     _ID,
-    argument("--force", action="store_true", help="remove it even if the remaining healthy voters are not a quorum"),
+    argument(
+        "--force",
+        action="store_true",
+        help="remove it even if the remaining healthy voters are not a quorum, or are all damaged",
+    ),
     argument("--yes", action="store_true", help="do not ask for confirmation of --force"),
     _VERSION,
     aliases=["delete"],

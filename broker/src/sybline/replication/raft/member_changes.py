@@ -88,24 +88,17 @@ class MemberChanges:
             case Remove() if self._may_hold_only_intact_data(change.id, after) and not force:
                 text = (
                     f"member {change.id} may have the last good copy of the data: "
-                    "all other voters are repairing damaged files"
+                    "all other voters are repairing damaged files. "
+                    f"If it is gone for good, run `sybline members remove {change.id} --force`"
                 )
                 raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)
         if after.voters != core.voters and not force:
             quorums.check_quorum(after, self._healthy_members())
 
     def _may_hold_only_intact_data(self, member: int, after: Configuration) -> bool:
-        """Return whether removing `member` could lose data: it is a reachable voter, and all others report damage.
-
-        An unreachable member may be removed. Otherwise repairs would wait for it forever, and never report the loss.
-        """
+        """Return whether removing `member` could lose data: it is a voter, and all others report damage."""
         reports = (self._health.report_of(each).integrity for each in after.voters)
-        is_up = (
-            self._lag_and_response_age(member)[1] <= self._core.timing.election_s
-            if member in self._core.voting_peers
-            else False
-        )
-        return is_up and all(each and each.damaged_files for each in reports)
+        return member in self._core.voting_peers and all(each and each.damaged_files for each in reports)
 
     def _lag_and_response_age(self, peer: int) -> tuple[int, float]:
         """Return a follower's lag in entries, and the seconds since it last responded (inf if it has not yet)."""
