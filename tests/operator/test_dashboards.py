@@ -45,7 +45,7 @@ class TwoVhosts(Machine):
             first_offset=0,
             readers=lambda: [Mock(lag=0, missed=0)],
             retention_used_by_readers=lambda *_: [0.0],
-            pending_deletion=lambda _: None,
+            pending_deletion=lambda *_: None,
         )
 
 

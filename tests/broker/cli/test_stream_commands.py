@@ -70,7 +70,9 @@ async def test_running_stream_reader_obeys_an_offset_reset_and_stops_when_its_pe
 def scrape(api: Api) -> dict[str, float]:
     turns, machine = api.server.services.streams.turns, api.log.machine
     counts = ReadCounts(turns.delivered, turns.missed, turns.skipped)
-    return parse_metrics(render_stream_metrics(machine, machine.queue_stats(), counts, api.log.now_ms()))
+    return parse_metrics(
+        render_stream_metrics(machine, machine.queue_stats(), counts, api.log.now_ms(), grace_ms=600_000)
+    )
 
 
 @pytest.mark.parametrize("ending", ["time", "administrator", "disk"])
@@ -79,7 +81,7 @@ async def test_shortened_retention_deletes_messages_only_after_a_grace_period_or
     api: Api, typed: Typed, ending: str
 ) -> None:
     await typed("queues update s --retention 1d")
-    assert "deletes 2 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
+    assert "deletes 3 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
     api.log.advance(599)
     await api.server.services.streams.end_retention_grace_periods(is_disk_low=False)
     assert scrape(api)['sybline_stream_pending_deletion_messages{queue="s"}'] == 3
@@ -208,3 +210,23 @@ async def test_change_that_drops_parked_dead_letters_reports_them(broker: syblin
     assert "no message is deleted" in (await typed("queues update q --max-messages 50 --dry-run"))[1]
     shown = (await typed("queues update q --drop-unroutable-dead-letters --dry-run"))[1]
     assert "queue q deletes up to 3 messages at once" in shown
+
+
+async def test_lowered_retention_counts_the_excess_within_one_segment(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
+    await broker.create_queue("t", queue_type="stream")
+    await broker.publish_many("t", [bytes(1000)] * 100)
+    assert "stream t deletes 90 messages" in (await typed("queues update t --retention-bytes 10000"))[1]
+    assert scrape(api)['sybline_stream_pending_deletion_messages{queue="t"}'] == 90
+
+
+async def test_messages_that_outlive_the_retention_during_its_grace_period_are_counted(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
+    await broker.create_queue("t", queue_type="stream")
+    await broker.publish_many("t", [b"x"] * 7)
+    assert "stream t deletes 7 messages" in (await typed("queues update t --retention 5min"))[1]
+    assert scrape(api)['sybline_stream_pending_deletion_messages{queue="t"}'] == 7
+    assert "stream t deletes 7 messages" in (await typed("queues update t --retention 6min --dry-run"))[1]
+    assert "no message is deleted" in (await typed("queues update t --retention 1h --dry-run"))[1]

@@ -144,4 +144,4 @@ def test_incremental_checkpoint_keeps_the_retention_grace_period_started_by_an_u
     log.apply(RaiseVersion(6))
     capture_whole(log.machine, disk)
     restored = disk.load()
-    assert restored.stream(restored.queue_number("s")).pending_deletion(log.now_ms) == (2, None)
+    assert restored.stream(restored.queue_number("s")).pending_deletion(log.now_ms, 600_000) == (2, None)

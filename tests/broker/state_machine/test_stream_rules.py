@@ -97,7 +97,7 @@ def test_lowered_retention_waits_for_a_grace_period_and_reverting_it_cancels_the
     log.tick(30_000)
     assert view(log.machine).first_offset == 1
     set_retention(log, retention_ms=60_000)
-    assert view(log.machine).pending_deletion(log.now_ms) is None
+    assert view(log.machine).pending_deletion(log.now_ms, 600_000) is None
 
 
 def test_lowering_a_retention_again_restarts_the_grace_period() -> None:
@@ -121,7 +121,7 @@ def test_stream_over_retention_bytes_only_as_an_upgrade_counts_headers_is_not_tr
         log.apply(event)
     log.apply(c.RaiseVersion(6))
     log.tick(3_600_000)
-    assert view(log.machine).pending_deletion(log.now_ms) == (8, None)
+    assert view(log.machine).pending_deletion(log.now_ms, 600_000) == (8, None)
     assert not list(log.machine.find_grace_periods(log.now_ms))
     log.apply(event)
     log.apply(c.EndGracePeriods(tuple(log.machine.find_grace_periods(log.now_ms)), log.now_ms))

@@ -308,7 +308,8 @@ class MemberProcess:
         self._metrics.set_grpc_engine(self._api.engine.name, self._api.engine.version)
         self._metrics.watch_token_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
         turns = self._api.services.streams.turns
-        self._metrics.watch_stream_readers(ReadCounts(turns.delivered, turns.missed, turns.skipped))
+        counts = ReadCounts(turns.delivered, turns.missed, turns.skipped)
+        self._metrics.watch_streams(counts, self._common.retention_grace_ms)
         self._metrics.watch_settings(self._live)
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)

@@ -254,9 +254,9 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
         return decided if isinstance(decided, Rejected) else None
 
-    def preview_changes(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
+    def preview_changes(self, batch: commands.ChangeBatch, now_ms: int, grace_ms: int) -> ChangePreview:
         """Preview the effect of a validated batch of configuration changes at this log time, without applying it."""
-        return ChangePreview(self._state, batch, now_ms)
+        return ChangePreview(self._state, batch, now_ms, grace_ms)
 
     def pop_unacked_removal_counts(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""

@@ -89,6 +89,7 @@ class Metrics:
         self._session_store_is_up: Callable[[], bool] | None = None
         self._count_amqp: Callable[[], AmqpCounts] | None = None
         self._read_counts = ReadCounts({}, {}, {})
+        self._retention_grace_ms: Callable[[], int] = int
         self._queues = QueueMetrics()
         self._process = _build_process_registry()
 
@@ -178,9 +179,9 @@ class Metrics:
         """Include the AMQP listener in every scrape."""
         self._count_amqp = count
 
-    def watch_stream_readers(self, counts: ReadCounts) -> None:
-        """Include the readers of streams in every scrape."""
-        self._read_counts = counts
+    def watch_streams(self, counts: ReadCounts, retention_grace_ms: Callable[[], int]) -> None:
+        """Include the readers and the pending deletions of streams in every scrape."""
+        self._read_counts, self._retention_grace_ms = counts, retention_grace_ms
 
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format."""
@@ -220,7 +221,7 @@ class Metrics:
             render_member_metrics(member),
             render_cluster_totals(machine, queues),
             self._queues.render(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
-            render_stream_metrics(machine, queues, self._read_counts, member.now_ms()),
+            render_stream_metrics(machine, queues, self._read_counts, member.now_ms(), self._retention_grace_ms()),
             render_vhost_metrics(map(machine.vhost, vhosts)),
         ]
 

@@ -58,9 +58,9 @@ class ReadCounts(NamedTuple):
 
 
 def render_stream_metrics(
-    machine: StateMachineView, queues: Iterable[QueueStats], counts: ReadCounts, now_ms: int
+    machine: StateMachineView, queues: Iterable[QueueStats], counts: ReadCounts, now_ms: int, grace_ms: int
 ) -> str:
-    """Return the metrics in the text format. `now_ms` is the log time."""
+    """Return the metrics in the text format. `now_ms` is the log time, and `grace_ms` a retention's grace period."""
     vhosts, rows, lags = machine.vhost_names(), [], []
     streams = (each for each in queues if each.stream is not None and each.vhost in vhosts)
     for queue in islice(streams, limits.QUEUE_METRIC_SERIES_MAX):
@@ -68,7 +68,7 @@ def render_stream_metrics(
         assert stream is not None
         assert queue.stream is not None
         read = (each.get(queue.number, 0) for each in counts)
-        pending, readers = stream.pending_deletion(now_ms), list(stream.readers())
+        pending, readers = stream.pending_deletion(now_ms, grace_ms), list(stream.readers())
         doomed = 0 if pending is None else pending.messages
         rows.append((labels, (queue.retained, stream.first_offset, int(queue.stream.is_held), *read, doomed)))
         lags.append(zip(repeat(labels), readers, stream.retention_used_by_readers(readers, now_ms)))

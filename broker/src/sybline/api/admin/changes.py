@@ -74,7 +74,7 @@ class ChangeAdministration:
                     raise rejection_error(rejected)
                 if max(map(versions.required_state_version, part.commands)) > self._context.machine().version:
                     raise MembersTooOld("`sybline members list` shows what holds the state version back")
-            preview = self._context.machine().preview_changes(batch, now_ms)
+            preview = self._context.machine().preview_changes(batch, now_ms, self._grace_ms())
             return (await self._build_dry_run_report(call, commands, preview)).SerializeToString()
         await self._gate.execute(call, ChangeBatch(call.caller, commands))
         return b""
@@ -134,10 +134,13 @@ class ChangeAdministration:
             lost_messages=total,
         )
 
+    def _grace_ms(self) -> int:
+        has_grace = self._context.machine().version >= versions.RETENTION_GRACE
+        return self._context.settings.retention_grace_ms() if has_grace else 0
+
     def _describe_expected_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
-        counted, grace_ms = format_count(messages, "message"), self._context.settings.retention_grace_ms()
-        has_grace = grace_ms and self._context.machine().version >= versions.RETENTION_GRACE
-        when = f"after a grace period of {write_duration(grace_ms)}" if has_grace else "at once"
+        counted, grace_ms = format_count(messages, "message"), self._grace_ms()
+        when = f"after a grace period of {write_duration(grace_ms)}" if grace_ms else "at once"
         texts = {
             "retention": f"the retention of stream {queue} deletes {counted} {when}",
             "overflow": f"queue {queue} is {counted} above its limit, and drops its oldest as new ones arrive",

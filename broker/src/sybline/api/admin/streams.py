@@ -158,10 +158,10 @@ class StreamAdministration:
 def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
     """Return how many messages a lowered retention limit will delete and when, and the slowest named reader."""
     shown = pb.StreamCounts()
-    if (pending := stream.pending_deletion(now_ms)) is not None:
+    if (pending := stream.pending_deletion(now_ms, grace_ms)) is not None:
         shown.pending_deletion.messages = pending.messages
-        if pending.since_ms is not None:
-            shown.pending_deletion.left_ms = max(0, pending.since_ms + grace_ms - now_ms)
+        if pending.left_ms is not None:
+            shown.pending_deletion.left_ms = pending.left_ms
     if (slowest := min(stream.readers(), key=lambda each: each.offset, default=None)) is not None:
         shown.slowest_reader.CopyFrom(_readers_to_proto(stream, [slowest], now_ms)[0])
     return shown

@@ -300,7 +300,8 @@ async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:
     queue = await _get_queue(client, arguments.name)
-    return f"Messages to delete: {queue.stream.pending_deletion.messages:,} of {count_messages(queue.counts):,}. "
+    pending = queue.stream.pending_deletion.messages
+    return f"Messages to delete: up to {pending:,} of {count_messages(queue.counts):,}. "
 
 
 @QUEUES.command(

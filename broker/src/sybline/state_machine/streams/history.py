@@ -208,6 +208,33 @@ class StreamHistory:
             size += retention.size_of(summary)
         return 0
 
+    def estimate_loss(self, earlier: Retention, lowered: Retention, now_ms: int, grace_left_ms: int) -> int:
+        """Estimate how many messages are outside `lowered`, now or at the end of its grace period.
+
+        Return 0 if `earlier` would keep no more of them.
+        """
+        times_ms = now_ms, now_ms + grace_left_ms
+        counts = ((self._estimate_outside(lowered, each), self._estimate_outside(earlier, each)) for each in times_ms)
+        return max((new for new, old in counts if new > old), default=0)
+
+    def _estimate_outside(self, retention: Retention, now_ms: int) -> int:
+        """Like `count_beyond_retention`, plus a share of the segment that is only partly within the retention.
+
+        That segment goes soon, and it may be far larger than a lowered retention.
+        """
+        size = 0
+        for summary in (each.summary for each in reversed(self.segments)):
+            size += (own := retention.size_of(summary))
+            late_ms = now_ms - summary.first_ms - retention.age_ms
+            shares = []
+            if 0 < retention.size_bytes < size:
+                shares.append((size - retention.size_bytes) / own)
+            if retention.age_ms and late_ms >= 0:
+                shares.append((late_ms + 1) / (summary.last_ms - summary.first_ms + 1))
+            if shares:
+                return summary.offset - self.first_offset + int(summary.messages * min(1, max(shares)))
+        return 0
+
     # --- queries, which may read the disk ---
     def read(self, offset: int) -> Iterator[RetainedRange]:
         """Yield the retained messages from an offset on. Do not change the stream meanwhile."""

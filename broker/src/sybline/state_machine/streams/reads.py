@@ -36,7 +36,7 @@ class PendingDeletion(NamedTuple):
     """The messages that a lowered retention will delete when its grace period ends."""
 
     messages: int
-    since_ms: int | None  # See `GracePeriod`.
+    left_ms: int | None  # None if the period has no deadline.
 
 
 class StreamView:
@@ -109,12 +109,14 @@ class StreamView:
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
         return self._history.retention_used_fractions(self._retention, timer_ms, [each.offset for each in readers])
 
-    def pending_deletion(self, now_ms: int) -> PendingDeletion | None:
+    def pending_deletion(self, now_ms: int, grace_ms: int) -> PendingDeletion | None:
         """Return what a lowered retention is about to delete, or None if there is no grace period."""
         if (grace := self._history.grace) is None:
             return None
         timer_ms = now_ms + self._state.calendar.timer_offset_ms
-        return PendingDeletion(self._history.count_beyond_retention(self._retention, timer_ms), grace.since_ms)
+        left_ms = None if grace.since_ms is None else max(0, grace.since_ms + grace_ms - now_ms)
+        messages = self._history.estimate_loss(grace.retention, self._retention, timer_ms, left_ms or 0)
+        return PendingDeletion(messages, left_ms)
 
 
 class StreamReads:

@@ -7,6 +7,7 @@ from sybline.state_machine.declared.stored_options import Options, StoredOptions
 from sybline.state_machine.queues import admin, options
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.vhosts.policies import NO_MATCH, Policies, PolicyMatch, compile_policy
 
 Cause: TypeAlias = Literal["retention", "overflow", "expiry", "unroutable"]
@@ -22,8 +23,8 @@ class QueuePreview(NamedTuple):
 class ChangePreview:
     """A lazy preview of changes. It reads each queue on demand, so it may be kept while the state changes."""
 
-    def __init__(self, state: State, batch: ChangeBatch, now_ms: int) -> None:
-        self._state, self._vhost = state, state.vhost_of(batch.caller)
+    def __init__(self, state: State, batch: ChangeBatch, now_ms: int, grace_ms: int) -> None:
+        self._state, self._vhost, self._grace_ms = state, state.vhost_of(batch.caller), grace_ms
         self._timer_ms = now_ms + state.calendar.timer_offset_ms
         self._configured = {each.queue: each for each in batch.commands if isinstance(each, ConfigureQueue)}
         rows = dict(self._vhost.policies.rows.items())
@@ -46,24 +47,35 @@ class ChangePreview:
         if not queue.total or (command is None and matched == queue.policies):
             return QueuePreview(matched, {})
         after = options.derive_effective_options(declared, matched)
-        old, new = (self._count_excess(queue, each) for each in (StoredOptions(queue.config, queue.options), after))
-        losses: dict[Cause, int] = {"overflow" if queue.history is None else "retention": new} if new > old else {}
+        losses: dict[Cause, int] = {}
+        if queue.history is not None:
+            losses["retention"] = self._count_trimmed(queue.history, queue.options, after.features)
+        elif (excess := _count_excess(queue, after)) > _count_excess(queue, StoredOptions(queue.config, queue.options)):
+            losses["overflow"] = excess
         expires_ms = after.features.expires_ms
         if expires_ms and not 0 < queue.options.expires_ms <= expires_ms:
             losses["expiry"] = queue.total
-        if queue.parked.messages and _dropping_route(after.features) not in (None, _dropping_route(queue.options)):
+        if _dropping_route(after.features) not in (None, _dropping_route(queue.options)):
             losses["unroutable"] = queue.parked.messages  # An upper bound, because routing them may need the log.
-        return QueuePreview(matched, losses)
+        return QueuePreview(matched, {cause: messages for cause, messages in losses.items() if messages})
 
-    def _count_excess(self, queue: Queue, stored: StoredOptions) -> int:
-        """Estimate how many messages exceed the limits. For the byte limit, this assumes messages of equal size."""
-        config, features = stored
-        if queue.history is not None:
-            return queue.history.count_beyond_retention(queue.history.retention_of(features), self._timer_ms)
-        if features.overflow != "drop_oldest":
+    def _count_trimmed(self, history: StreamHistory, before: Options, after: Options) -> int:
+        """Estimate what a new retention deletes. That includes a pending deletion which it does not cancel."""
+        old, new = history.retention_of(before), history.retention_of(after)
+        if new == old:
             return 0
-        fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size
-        return max(0, queue.total - queue.leased.messages * features.limits_exclude_unacked - min(config.size, fitting))
+        if history.grace is not None and history.grace.since_ms is not None:
+            old = history.grace.retention
+        return history.estimate_loss(old, new, self._timer_ms, self._grace_ms)
+
+
+def _count_excess(queue: Queue, stored: StoredOptions) -> int:
+    """Estimate how many messages exceed the limits. For the byte limit, this assumes messages of equal size."""
+    config, features = stored
+    if features.overflow != "drop_oldest":
+        return 0
+    fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size
+    return max(0, queue.total - queue.leased.messages * features.limits_exclude_unacked - min(config.size, fitting))
 
 
 def _dropping_route(options: Options) -> tuple[str, str, bool] | None:
