@@ -15,6 +15,7 @@ from sybline.membership.configuration import ChangeRejected, Remove
 from sybline.membership.integrity import Integrity
 from sybline.replication.calls import codec
 from sybline.replication.raft.checkpointing import CheckpointThresholds
+from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import HealthReport
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.repairs import Repairs
@@ -489,3 +490,9 @@ def test_mutation_test_catches_a_repair_during_a_compaction():
 def test_mutation_of_each_scrubbing_rule_is_detected(edit, test, monkeypatch):
     with edit.applied(), pytest.raises(AssertionError):
         test(monkeypatch)
+
+
+def test_mutation_test_catches_the_removal_of_the_last_good_copy():
+    edit = Edit(MemberChanges, "_may_hold_only_intact_data", "member in self._core.voting_peers", "False")
+    with edit.applied(), pytest.raises(pytest.fail.Exception):
+        test_removing_the_last_undamaged_voter_needs_force(is_stopped=True)

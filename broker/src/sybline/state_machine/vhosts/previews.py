@@ -3,7 +3,7 @@
 from typing import Literal, NamedTuple, TypeAlias
 
 from sybline.state_machine.commands import ChangeBatch, ConfigureQueue, DeletePolicy, PutPolicy
-from sybline.state_machine.declared.stored_options import Options, StoredOptions
+from sybline.state_machine.declared.stored_options import QueueFeatures, StoredOptions
 from sybline.state_machine.queues import admin, options
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
@@ -59,7 +59,7 @@ class ChangePreview:
             losses["unroutable"] = queue.parked.messages  # An upper bound, because routing them may need the log.
         return QueuePreview(matched, {cause: messages for cause, messages in losses.items() if messages})
 
-    def _count_trimmed(self, history: StreamHistory, before: Options, after: Options) -> int:
+    def _count_trimmed(self, history: StreamHistory, before: QueueFeatures, after: QueueFeatures) -> int:
         """Estimate what a new retention deletes. That includes a pending deletion which it does not cancel."""
         old, new = history.retention_of(before), history.retention_of(after)
         if new == old:
@@ -78,7 +78,7 @@ def _count_excess(queue: Queue, stored: StoredOptions) -> int:
     return max(0, queue.total - queue.leased.messages * features.limits_exclude_unacked - min(config.size, fitting))
 
 
-def _dropping_route(options: Options) -> tuple[str, str, bool] | None:
+def _dropping_route(options: QueueFeatures) -> tuple[str, str, bool] | None:
     """Return the route of dead letters if unroutable ones are dropped, and None if they are parked."""
     if options.drop_unroutable_dead_letters and options.routes_dead_letters:
         return options.dead_letter_exchange, options.dead_letter_routing_key, options.keeps_routing_keys
