@@ -178,3 +178,11 @@ def test_corrupt_profile_error_omits_the_token(content: str, tmp_path: Path) -> 
     with pytest.raises(ProfileError) as caught:
         read_profile("default", {"XDG_CONFIG_HOME": str(tmp_path)})
     assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.filterwarnings("default")
+def test_warning_about_a_duration_is_one_line_without_source_code(capsys):
+    main(["config", "check", "--set", "queues.retention_grace_s=1M"])
+    printed = capsys.readouterr().err
+    assert printed.startswith("sybline: warning: 1M is read as 1m")
+    assert "durations.py" not in printed

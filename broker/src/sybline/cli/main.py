@@ -11,11 +11,12 @@ import errno
 import io
 import os
 import sys
+import warnings
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
-from sybline.cli.arguments import add_command, parse_text, redact_secrets
+from sybline.cli.arguments import add_command, parse_text, print_diagnostics, redact_secrets
 from sybline.cli.bench import command as bench
 from sybline.cli.commands import (
     backup,
@@ -175,6 +176,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # a path may have characters that the terminal's encoding lacks
             stream.reconfigure(errors="backslashreplace")
+    warnings.showwarning = _print_warning
     try:
         parsed = build_parser(is_lazy=True).parse_args(arguments)
         status: int = parsed.run(parsed)
@@ -200,6 +202,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print("sybline: interrupted", file=sys.stderr)
         return INTERRUPTED_STATUS
     return status
+
+
+def _print_warning(message: Warning | str, *_source: Any, **_more: Any) -> None:
+    """Print a Python warning without its source line, which means nothing to the command's user."""
+    print_diagnostics([escape_controls(str(message))], kind="warning: ")
 
 
 def _discard_stdout() -> None:
