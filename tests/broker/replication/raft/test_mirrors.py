@@ -102,6 +102,17 @@ def test_damaged_mirror_is_reported_and_repaired(kind):
         assert (member.disk.peek(mirror), member.node.repairs.completed) == (member.disk.peek(path), repairs)
 
 
+def test_file_is_restored_although_another_one_is_damaged_and_has_no_mirror():
+    member = Scene(1).leader
+    checkpoints, (root, other, *_) = member.journal.checkpoints, checkpoint_files(member)
+    intact = member.disk.peek(root)
+    checkpoints.mirrors.remove(other.name)
+    for path in (root, other):
+        harm_one_copy(member, path, 20, "truncate")
+    assert checkpoints.mirrors.restore(checkpoints.newest, root)
+    assert member.disk.peek(root) == member.disk.peek(root.with_name(f"mirror-{root.name}")) == intact
+
+
 def test_checkpoint_is_mirrored_before_the_previous_one_is_deleted():
     scene = Scene(1)
     for _ in range(60):
@@ -184,6 +195,12 @@ def start_with_damage():
         (
             Edit(LocalRepair, "preview", "self._damaged", "[]"),
             test_forced_recovery_uses_mirrors_and_its_dry_run_changes_nothing,
+        ),
+        (
+            Edit(
+                CheckpointMirrors, "restore", "{original.name: dict(info.names())[original.name]}", "self.missing(info)"
+            ),
+            test_file_is_restored_although_another_one_is_damaged_and_has_no_mirror,
         ),
         (Edit(VoteFile, "save", "len(self._copies) > 1", "False"), start_with_damage),
         (Edit(data_directory, "_restore_identity", "owner is not None", "False"), start_with_damage),

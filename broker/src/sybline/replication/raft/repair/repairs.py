@@ -138,6 +138,7 @@ class Repairs:
             if error.is_failed_write:
                 raise
             self._journal.damage.report(error)
+            log.warning("repair_step_failed", reason=error.reason, file=str(error.path))
         except (DataDamaged, OSError) as error:
             if isinstance(error, OSError) and error.errno not in NO_SPACE:
                 raise
