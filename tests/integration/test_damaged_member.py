@@ -2,6 +2,7 @@
 
 import asyncio
 import mmap
+import re
 import shutil
 from pathlib import Path
 
@@ -60,7 +61,8 @@ async def test_cluster_recovers_if_each_member_has_a_different_corrupt_log_recor
 
 
 async def test_scrub_finds_damage_on_the_device_that_the_page_cache_hides(tmp_path: Path) -> None:
-    body = b"<only the device has the flipped bit>"
+    marker = b"<on the device>"
+    body = marker * 4_000  # Later writes renew only its last block.
     settings = {**STEADY, "SYBLINE_STORAGE__SCRUB_INTERVAL_S": "1"}
     with (
         SmallDisks(tmp_path / "disks", 1, file_system="btrfs", disk_bytes=BTRFS_BYTES) as disks,
@@ -71,15 +73,13 @@ async def test_scrub_finds_damage_on_the_device_that_the_page_cache_hides(tmp_pa
         await publish(cluster, 1, [body])
         segment = max(disks.data_dir(1).glob("group-0/gen-*/log-*"))
         with disks.device(1).open("r+b") as file, mmap.mmap(file.fileno(), 0) as device:
-            await wait_for(lambda: device.find(body) >= 0, what="the message on the device")
-            async with await logged_in(cluster[1].address) as client:  # Later writes must not renew its block.
-                await client.publish_batch([(QUEUE, bytes(20_000))])
+            await wait_for(lambda: len(re.findall(marker, device)) > 3_900, what="the message on the device")
             assert body in segment.read_bytes(), "the page cache has the intact message"
-            while (at := device.find(body)) >= 0:  # Copy-on-write leaves earlier versions of a block.
+            for at in [each.start() for each in re.finditer(marker, device)]:
                 device[at] ^= 1
         await wait_for(lambda: "damage_repaired" in cluster[1].log_text(), what="a repair")
         async with await logged_in(cluster[1].address) as client:
-            assert await client.drain(QUEUE) == [body, bytes(20_000)]
+            assert await client.drain(QUEUE) == [body]
 
 
 def wipe_and_restart(member: Member) -> None:
