@@ -51,9 +51,9 @@ class CheckpointMirrors:
         Raises:
             CorruptData: an original is damaged.
         """
-        self._write(info, self.missing(info))
+        self._copy_originals(info, self.missing(info))
 
-    def _write(self, info: CheckpointInfo, missing: dict[str, int]) -> None:
+    def _copy_originals(self, info: CheckpointInfo, missing: dict[str, int]) -> None:
         if self._files.free_bytes(self._path) < sum(missing.values()) + info.total_bytes:
             log.warning("mirrors_postponed", reason="the disk is nearly full")
             return
@@ -80,7 +80,7 @@ class CheckpointMirrors:
         self.remove(original.name)
         self._files.sync_directory(self._path)
         # Only this mirror. Another file without one may be damaged too, and would fail every attempt.
-        self._write(info, {original.name: dict(info.names())[original.name]})
+        self._copy_originals(info, {original.name: dict(info.names())[original.name]})
         return True
 
     def remove(self, name: str) -> None:
