@@ -58,3 +58,9 @@ async def test_old_field_names_may_be_omitted_but_must_not_conflict(site: Site) 
         assert (await site.ask("POST", "/definitions", {"queues": {"q": queue | edit}})).status == 400
     del queue["messages"], queue["deliveries"]
     assert (await site.ask("POST", "/definitions", {"queues": {"q": queue}})).data == {"changes": []}
+
+
+async def test_duration_with_a_capital_m_returns_a_warning_each_time(site: Site) -> None:
+    for _ in range(2):
+        response = await site.ask("POST", "/definitions?dry_run=1", {"queues": {"q": {"message_ttl_ms": "6M"}}})
+        assert response.data["warnings"][0].startswith("6M is read as 6m")

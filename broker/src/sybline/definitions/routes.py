@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
+from warnings import catch_warnings
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
@@ -53,28 +54,30 @@ async def _apply(dispatch: Dispatch, request: Request) -> Response:
     await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # authenticate before reading the body
     is_dry_run, delete = _read_boolean_parameter(request, "dry_run"), _read_boolean_parameter(request, "delete")
     try:
-        wanted = _read_definitions(await read_body(request))
+        wanted, lines = _read_definitions(await read_body(request))
         plan = await plan_changes(call, wanted, delete=delete, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:
         cause = error.__cause__
         if isinstance(cause, CallError):
             raise _copy_error_with_text(cause, str(error)) from error
         raise invalid("request", "{}", TrustedText(error)) from error
-    lines = plan.warnings + await describe_effects_on_queues(call, plan, CallError, with_matches=is_dry_run)
+    lines += plan.warnings + await describe_effects_on_queues(call, plan, CallError, with_matches=is_dry_run)
     if not is_dry_run:
         await _apply_changes(call, plan)
     warnings = {"warnings": lines} if lines else {}
     return JSONResponse({"changes": [change.text for change in plan.changes], **warnings})
 
 
-def _read_definitions(body: bytes) -> Definitions:
+def _read_definitions(body: bytes) -> tuple[Definitions, list[str]]:
+    """Return the definitions, and the warnings about their values, which would otherwise reach only the log."""
     try:
         document = read_json(body, values_max=FILE_VALUES_MAX)
     except DocumentError as error:
         raise InvalidDefinitions(error.describe(_SOURCE)) from error
-    wanted = read_document(_SOURCE, document, _reject_password_file)
+    with catch_warnings(record=True, action="always", category=UserWarning) as caught:
+        wanted = read_document(_SOURCE, document, _reject_password_file)
     check_not_empty(_SOURCE, wanted)
-    return wanted
+    return wanted, [*dict.fromkeys(str(each.message) for each in caught)]
 
 
 def _reject_password_file(_name: str) -> bytes:
