@@ -173,7 +173,9 @@ nav:
           - reference/console.md
           - reference/storage.md
           - reference/backups.md
+          - reference/clusters.md
           - reference/operator.md
+          - reference/autoscaling.md
       - Figures and names:
           - reference/limits.md
           - performance.md
