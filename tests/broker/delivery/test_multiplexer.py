@@ -29,8 +29,8 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.metadata.headers import shared_headers
 from sybline.state_machine.replies import Enqueued, Reason, Rejected, Replies
+from tests.broker.delivery.call_counts import count_calls
 from tests.broker.delivery.multiplexers import Scene
-from tests.support.call_counts import count_calls
 from tests.support.replicas import batch, frame
 from tests.support.waiting import HANG_S, wait_for
 

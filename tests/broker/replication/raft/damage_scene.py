@@ -4,12 +4,12 @@ import itertools
 
 from sybline.state_machine import commands as c
 from sybline.storage.journal import DamagePolicy
+from tests.broker.replication.raft.stepped_cluster import SteppedCluster
 from tests.simulation.disk import Crashed
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import ranges_of
-from tests.support.stepped_cluster import SteppedCluster
 
 SIZE = 100
 HARMS = ("flip", "zero", "truncate", "delete")

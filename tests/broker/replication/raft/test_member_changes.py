@@ -4,7 +4,7 @@ import pytest
 
 from sybline.errors import NoLeader
 from sybline.membership.configuration import AddLearner
-from tests.support.stepped_cluster import TICK_S, SteppedCluster
+from tests.broker.replication.raft.stepped_cluster import TICK_S, SteppedCluster
 
 
 def test_new_leader_changes_no_member_until_a_silent_follower_has_had_time_to_report():

@@ -15,9 +15,9 @@ from sybline.storage.journal import DamagePolicy
 from sybline.storage.salvage.local_repair import LocalRepair
 from sybline.storage.vote import VoteFile
 from tests.broker.replication.raft.damage_scene import HARMS, SIZE, Scene, harm_one_copy
+from tests.broker.replication.raft.stepped_cluster import OPTIONS
 from tests.simulation.mutation import Edit
 from tests.support.journal_model import ROOT
-from tests.support.stepped_cluster import OPTIONS
 
 pytestmark = pytest.mark.slow
 GROUP = ROOT / "group-0"

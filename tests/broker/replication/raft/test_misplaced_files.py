@@ -11,11 +11,11 @@ from sybline.storage.cold.cold_file import ColdFileName, encode_cold_header, par
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import DamagePolicy, JournalOptions
 from sybline.storage.log.segment import HEADER_BYTES
+from tests.broker.replication.raft import stepped_cluster
 from tests.broker.replication.raft.damage_scene import SIZE, Scene, harm
-from tests.support import stepped_cluster
+from tests.broker.replication.raft.stepped_cluster import OPTIONS, SteppedCluster
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER
-from tests.support.stepped_cluster import OPTIONS, SteppedCluster
 
 pytestmark = pytest.mark.slow
 GROUP = ROOT / "group-0"

@@ -25,11 +25,11 @@ from sybline.storage.checkpoints import checkpoint_store
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import DamagePolicy, Entry
 from tests.broker.replication.raft.damage_scene import HARMS, SIZE, Scene, harm
+from tests.broker.replication.raft.stepped_cluster import OPTIONS, SteppedCluster
 from tests.simulation.disk import SimulatedFile
 from tests.simulation.mutation import Edit
 from tests.support.lone_broker import CALLER, PER_ENTRY
 from tests.support.replicas import ranges_of
-from tests.support.stepped_cluster import OPTIONS, SteppedCluster
 
 pytestmark = pytest.mark.slow
 

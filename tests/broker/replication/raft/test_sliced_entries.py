@@ -6,9 +6,9 @@ from sybline.replication.calls import codec
 from sybline.state_machine import commands as c
 from sybline.state_machine.replies import Done
 from sybline.state_machine.vhosts import change_batches
+from tests.broker.replication.raft.stepped_cluster import SteppedCluster, SteppedMember
 from tests.support.lone_broker import CALLER
 from tests.support.queue_definitions import stream_declaration
-from tests.support.stepped_cluster import SteppedCluster, SteppedMember
 
 KEYS = [f"k{number}" for number in range(60)]
 SEQUENCE = 1_000
