@@ -4,7 +4,7 @@ import sys
 from pathlib import Path
 
 from tests.bench.peers import counted_member
-from tests.support.small_caches import shrink_caches
+from tests.bench.scaling.small_caches import shrink_caches
 
 if __name__ == "__main__":
     shrink_caches()
