@@ -146,6 +146,25 @@ async def test_user_added_by_the_cli_has_only_the_granted_permissions_and_loses_
     assert "user.shop" not in (await typed("roles list"))[1], "the role of its own is gone, too"
 
 
+@pytest.mark.parametrize(
+    ("question", "answer"),
+    [
+        ("shop ChangePassword", "yes: user 'shop' may do it"),
+        ("shop ChangePassword shop", "yes: user 'shop' may do it"),
+        ("shop ChangePassword ann", "no: the roles of user 'shop' do not allow CreateUser"),
+        ("ann ChangePassword shop", "yes: user 'ann' may do it"),
+        (f"ann ChangePassword {ADMIN}", f"no: the roles of user 'ann' do not allow ChangePassword on '{ADMIN}'"),
+    ],
+)
+async def test_check_of_another_users_password_applies_the_rules_for_setting_it(
+    api: Api, typed: Typed, question: str, answer: str
+) -> None:
+    await api.add_user("shop")
+    await api.add_user("ann", "ADMIN")
+    await typed("users allow shop --producer orders")
+    assert await typed(f"users may {question}") == (int(answer.startswith("no")), answer)
+
+
 async def test_adding_a_user_that_exists_changes_nothing(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "new").write_text("secret")
     add = f"users add shop --new-password-file {tmp_path / 'new'} --producer"

@@ -18,7 +18,7 @@ _NAME_BYTES_MAX: Final = 2 * limits.QUEUE_NAME_BYTES_MAX + 1  # EXCHANGE/KEY
 
 
 def parse_access_check(request: pb.CheckAccessRequest) -> AccessQuery:
-    """Validate a CheckAccess request. For an action without a named resource, the name does not affect the result."""
+    """Validate a CheckAccess request. For an action without a named resource, the query has no name."""
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
     if request.target and not (request.entity and request.action in (*BINDING_ACTIONS, Action.REDRIVE_QUEUE)):

@@ -24,6 +24,7 @@ from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
 from sybline.service.vhosts import VhostOperations
+from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
@@ -32,7 +33,9 @@ from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT, SEE_CLIENTS
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
+from sybline.state_machine.permissions.subject import Verdict, forbidden
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import mq_pb2
 
@@ -116,7 +119,21 @@ class AccountAdministration:
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
             raise unknown_user_error(user)
-        return build_check_access_response(found, question, vhost.decide(user, question)).SerializeToString()
+        if question.action == Action.CHANGE_PASSWORD and request.entity not in ("", user, request.username):
+            denial = self._check_setting_password(user, request.entity)
+        else:
+            denial = vhost.decide(user, question)
+        return build_check_access_response(found, question, denial).SerializeToString()
+
+    def _check_setting_password(self, user: str, other: str) -> Verdict:
+        """Return the rejection that `user` would get from SetPassword for another user, or None."""
+        vhost = self._machine().vhost(DEFAULT_VHOST)
+        for action in SET_PASSWORD_NEEDS:
+            if (denial := vhost.decide(user, PerformAction(action))) is not None:
+                return denial
+        if (target := vhost.user(other)) is not None and ROOT in target.roles and not vhost.may(user, ACT_AS_ROOT):
+            return forbidden(Action.CHANGE_PASSWORD, other)
+        return None
 
     # --- users ---
     async def list_users(self, call: Call, request: pb.ListUsersRequest) -> bytes:
