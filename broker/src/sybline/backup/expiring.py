@@ -7,7 +7,7 @@ from typing import Final
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.timing.suspension import ExpiringMessageCount
+from sybline.state_machine.timing.suspension import QUEUE_EXPIRY, ExpiringMessageCount
 from sybline.storage.journal import COMMAND, Journal
 from sybline.util.text import format_count
 
@@ -34,12 +34,14 @@ def describe_expiring_messages(found: Sequence[ExpiringMessageCount], *, is_susp
     """Yield a line for each of the queues that will lose the most messages, followed by advice."""
     for each in sorted(found, key=lambda each: -each.messages)[:_QUEUES_SHOWN]:
         where = f"vhost {each.vhost}: " * bool(each.vhost)
-        yield f"{where}queue {each.queue}: {format_count(each.messages, 'message')} due for deletion by {each.cause}"
+        cause = each.cause + ", if the queue stays unused" * (each.cause == QUEUE_EXPIRY)
+        yield f"{where}queue {each.queue}: {format_count(each.messages, 'message')} due for deletion by {cause}"
     total = format_count(sum(each.messages for each in found), "message")
     if is_suspended:
         yield f"expiry is suspended, which keeps {total} until `sybline expiry resume`"
     elif found:
+        verb = "may" if any(each.cause == QUEUE_EXPIRY for each in found) else "will"
         yield (
-            f"warning: {total} will expire once the member runs; to prevent that, empty the directory, and "
+            f"warning: {total} {verb} expire once the member runs; to prevent that, empty the directory, and "
             "restore again with --suspend-expiry"
         )

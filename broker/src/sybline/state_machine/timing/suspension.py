@@ -5,7 +5,7 @@ The clock keeps running, so delays end on time. Overdue messages expire when exp
 
 from functools import partial
 from itertools import compress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from sybline.state_machine.commands import ResumeExpiry, SuspendExpiry
 from sybline.state_machine.meta import Decision, Meta
@@ -14,6 +14,8 @@ from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
+
+QUEUE_EXPIRY: Final = "queue expiry"  # This cause counts all messages of a queue that can expire, however soon.
 
 
 class ExpiringMessageCount(NamedTuple):
@@ -74,7 +76,7 @@ class ExpiryReads:
             chunks = queue.marked.expiries.columns_between(0, END)
             counts["TTL"] = sum(sum(compress(sizes, map(now_ms.__ge__, times_ms))) for _, sizes, times_ms in chunks)
         if queue.options.expires_ms:
-            counts["queue expiry"] = queue.total - sum(counts.values())
+            counts[QUEUE_EXPIRY] = queue.total - sum(counts.values())
         vhost = self._state.vhosts[queue.vhost].name
         return [
             ExpiringMessageCount(vhost, queue.name, cause, messages) for cause, messages in counts.items() if messages
