@@ -31,7 +31,9 @@ from sybline.membership.configuration import (
     with_learner,
     with_promoted,
 )
+from sybline.replication.interface import MemberIdentity
 from sybline.service.context import CertificateInUse
+from sybline.state_machine import versions
 from tests.support.admin_cli import Run, parse
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -247,6 +249,23 @@ async def test_add_explains_how_to_resume_after_a_catch_up_timeout(api: Api, mon
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     with pytest.raises(CommandFailed, match=f"90,000 entries behind.*members promote {JOINER}"):
         await run_command(parse("add", NEW, "--timeout", "60"), access)
+
+
+@pytest.mark.parametrize(("member", "has_bootstrapped"), [(9, True), (1 << 20, False)])
+async def test_add_timeout_names_bootstrap_for_a_learner_with_a_configured_id(
+    api: Api, monkeypatch: pytest.MonkeyPatch, member: int, has_bootstrapped: bool
+) -> None:
+    async def identify(_address: str, **_: float) -> MemberIdentity:
+        return MemberIdentity(member, "", 0, versions.KNOWN)
+
+    monkeypatch.setattr(members, "PAUSE_S", 60.0)
+    monkeypatch.setattr(api.log, "identify", identify)
+    api.log.lags = {member: 90_000}
+    access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
+    with pytest.raises(CommandFailed, match=f"if it catches up.*members promote {member}") as failed:
+        await run_command(parse("add", NEW, "--timeout", "60"), access)
+    text = str(failed.value)
+    assert ("member.bootstrap" in text, f"members remove {member}" in text) == (has_bootstrapped, has_bootstrapped)
 
 
 async def test_add_survives_concurrent_configuration_changes(api: Api, run: Run) -> None:

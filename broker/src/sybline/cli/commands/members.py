@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sybline import limits
 from sybline.cli.arguments import add_command, integer_parser
 from sybline.cli.command_groups import AddArguments, argument
 from sybline.cli.commands.member_tables import (
@@ -306,10 +307,22 @@ async def _promote_when_caught_up(session: _MembersCommandContext, member: admin
             reported, reported_s = text, now_s
         if session.client.remaining_s <= PAUSE_S:
             raise CommandFailed(
-                f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); it keeps "
-                f"catching up, promote it later: sybline members promote {member.id}"
+                f"{name} is still a learner after {session.arguments.timeout:g} s ({text}); "
+                + _advise_on_unpromoted_learner(member.id)
             )
         await asyncio.sleep(PAUSE_S)
+
+
+def _advise_on_unpromoted_learner(member: int) -> str:
+    """Return the next steps after a timeout. The leader cannot know whether the learner has recorded a removal."""
+    advice = f"if it catches up, promote it later: sybline members promote {member}"
+    if member >= limits.DRAWN_MEMBER_ID_MIN:
+        return advice
+    return (
+        f"{advice}. Its ID shows that it was first started with member.bootstrap. If its log says that it was removed, "
+        f"run `sybline members remove {member}`, empty its data directory, start it without member.bootstrap, and add "
+        "it again"
+    )
 
 
 async def _try_to_promote(session: _MembersCommandContext, member: int) -> tuple[admin.Configuration | None, str]:
