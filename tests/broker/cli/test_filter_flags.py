@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import signal
 from typing import Any
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from sybline.cli.commands import queue_messages
 from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.signals import StoppedBySignal
 from sybline.service import scans
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
@@ -142,6 +144,27 @@ async def test_long_change_shows_its_progress_and_prints_its_total_after_an_erro
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     expected = f"\x1b[K{total_so_far}\r\x1b[Ksybline: not finished: {total_so_far}\nsybline: no leader"
     assert await typed(line) == (1, expected)
+
+
+@pytest.mark.parametrize(
+    "line", ["queues purge q-dlq --job mail --yes", "queues redrive q --job mail", "queues redrive q"]
+)
+async def test_interrupted_change_does_not_cast_doubt_on_its_total(
+    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    call = MemberClient.call_at_most_once
+
+    async def stop_after_one_batch(client: MemberClient, method: str, request: object) -> Any:
+        if total(api, "q-dlq") < 8:
+            raise StoppedBySignal(signal.SIGINT)
+        return await call(client, method, request)
+
+    monkeypatch.setattr(MemberClient, "call_at_most_once", stop_after_one_batch)
+    monkeypatch.setattr(queue_messages, "_REDRIVE_BATCH", 5)
+    status, said = await typed(line)
+    so_far, stopped = said.splitlines()
+    assert so_far.startswith("sybline: not finished: 5 ")
+    assert (status, stopped) == (130, "sybline: stopped by SIGINT; the remaining messages stay in the queue")
 
 
 @pytest.mark.parametrize(

@@ -62,3 +62,21 @@ async def test_redrive_of_a_queue_without_dead_letters_fails(broker: sybline.Bro
     status, text = await typed("queues redrive orders")
     assert status == 1
     assert "NOT_DEAD_LETTER" in text
+
+
+@pytest.mark.parametrize(
+    ("option", "target"),
+    [
+        ("--dead-letter-routing-key failures", "the routing key failures"),
+        ("--dead-letter-exchange dlx", "the exchange dlx"),
+    ],
+)
+async def test_redrive_of_a_source_queue_names_its_dead_letter_target(
+    broker: sybline.Broker, typed: Typed, option: str, target: str
+) -> None:
+    await dead_letter_through_an_exchange(broker)
+    await broker.create_queue("orders")
+    assert (await typed(f"queues update orders {option}"))[0] == 0
+    status, text = await typed("queues redrive orders")
+    assert (status, "0 messages moved out of orders" in text) == (0, True)
+    assert f"note: queue orders sends its dead letters to {target}; redrive the queue that holds them" in text

@@ -58,7 +58,8 @@ def run_client(
 ) -> int:
     """Run a client command and return its exit status. An error is printed as one line on standard error.
 
-    `if_stopped` is printed if a signal stops the command. It says which effects are uncertain.
+    `if_stopped` is printed if a signal stops the command. It says which effects are uncertain. A command that has
+    reported its effects overrides the text by setting `arguments.if_stopped`.
     """
     silence_grpc()
     from sybline.cli.member_client import CommandFailed
@@ -71,7 +72,7 @@ def run_client(
     except CommandFailed as error:
         return _print_error(error, 1)
     except StoppedBySignal as error:
-        return _print_error(f"stopped by {error}; {if_stopped}", error.status)
+        return _print_error(f"stopped by {error}; {getattr(arguments, 'if_stopped', if_stopped)}", error.status)
     except KeyboardInterrupt:  # at a prompt, before anything was sent
         return _print_error("interrupted; nothing was done", INTERRUPTED_STATUS)
 

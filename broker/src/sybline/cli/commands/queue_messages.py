@@ -14,14 +14,14 @@ from typing import Any, Final
 
 from sybline.cli.arguments import print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
-from sybline.cli.commands.queue_texts import list_messages_table
+from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_table
 from sybline.cli.signals import run_shielded
-from sybline.queue_options import count_messages
+from sybline.queue_options import QueueOptions, count_messages
 from sybline.queue_options.advice import JOB_MAY_RUN
-from sybline.util.text import format_count
+from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 _REDRIVE_BATCH: Final = 5_000  # A member moves this many in less than a second.
@@ -31,7 +31,9 @@ _REDRIVABLE: Final = (pb.MESSAGE_STATE_READY, pb.MESSAGE_STATE_BLOCKED)
 
 
 @contextlib.contextmanager
-def _report_progress(describe: Callable[[], str], *, is_change: bool = False) -> Iterator[Callable[[], None]]:
+def _report_progress(
+    arguments: Namespace, describe: Callable[[], str], *, is_change: bool = False
+) -> Iterator[Callable[[], None]]:
     """Yield a function that shows the progress of a long run on a terminal. A change that stops prints its total."""
     shows_from_s, is_shown = time.monotonic() + _PROGRESS_AFTER_S, False
 
@@ -50,6 +52,7 @@ def _report_progress(describe: Callable[[], str], *, is_change: bool = False) ->
             print(_ERASE_LINE, end="", file=sys.stderr, flush=True)
         if is_change and not is_finished and (text := describe()):
             print_diagnostics([f"not finished: {text}"])
+            arguments.if_stopped = "the remaining messages stay in the queue"
 
 
 async def _scan(
@@ -73,7 +76,7 @@ async def _scan(
     def describe_all() -> str:
         return f"{describe()}, {total.scanned:,} examined" if total.first_cursor else ""
 
-    with _report_progress(describe_all, is_change=is_change) as show:
+    with _report_progress(arguments, describe_all, is_change=is_change) as show:
         while True:
             client.extend_deadline(arguments.timeout)
             if await (run_shielded(step()) if is_change else step()):  # After Ctrl-C, the total must be exact.
@@ -296,6 +299,10 @@ async def preview_redrive(client: MemberClient, arguments: Namespace) -> str | N
 async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Move dead letters back to their source queue in batches. QUEUE may name that queue or its dead-letter queue."""
     queue, wanted = await _find_dead_letter_queue(client, arguments.name), read_filter(arguments)
+    target = describe_dead_letter_target(queue, QueueOptions.effective_of(queue))
+    if target and not queue.counts.dead_letters:
+        text = f"queue {queue.name} sends its dead letters to {target}; redrive the queue that holds them"
+        print_diagnostics([escape_controls(text)], kind="note: ")
     if not list_conditions(wanted):
         return await _redrive_oldest(client, arguments, queue)
     matched, cursor = arguments.counted
@@ -346,7 +353,7 @@ async def _redrive_oldest(
     def describe() -> str:
         return f"{done.moved:,} of {format_count(wanted, 'message')} moved out of {queue.name}" if done.moved else ""
 
-    with _report_progress(describe, is_change=True) as show:
+    with _report_progress(arguments, describe, is_change=True) as show:
         while await run_shielded(move_batch()):  # After Ctrl-C, the total must be exact.
             client.extend_deadline(arguments.timeout)
             show()

@@ -176,9 +176,14 @@ def _describe_options(options: QueueOptions) -> str:
     )
 
 
-def _describe_failure_handling(queue: pb.Queue, options: QueueOptions) -> str:
+def describe_dead_letter_target(queue: pb.Queue, options: QueueOptions) -> str:
+    """Return where a queue sends its dead letters, or "" if it deletes them."""
     exchange, key = options.dead_letter_exchange, options.dead_letter_routing_key
-    target = f"the exchange {exchange}" if exchange else f"the routing key {key}" if key else queue.dead_letter_queue
+    return f"the exchange {exchange}" if exchange else f"the routing key {key}" if key else queue.dead_letter_queue
+
+
+def _describe_failure_handling(queue: pb.Queue, options: QueueOptions) -> str:
+    target = describe_dead_letter_target(queue, options)
     if not options.max_attempts:
         return f"requeued; rejected ones go to {target}" if target else "requeued"
     return f"{f'go to {target}' if target else 'are deleted'} at failure {options.max_attempts}"
