@@ -24,7 +24,8 @@ class PublishKeywords(TypedDict, total=False):
         deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
         ttl: The duration after which the message expires, counted from when it is ready.
         priority: From 0 to 255; higher is delivered first. A queue caps it at its `max_priority`.
-        group: Messages of one group are delivered one at a time, in order. At most 255 bytes.
+        group: Messages of one group are delivered one at a time, in order, unless the queue sets `group_max_unacked`.
+            At most 255 bytes.
         unique_key: A queue with `unique_until` or `unique_for_ms` drops the message while this key is taken. It is sent
             as the header `x-deduplication-header`.
         mandatory: Whether it is an error if no queue is bound to the routing key. Default: True.

@@ -28,10 +28,10 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.state_machine import versions
 
-CHANNELS_LISTED_MAX: Final = 100  # Of one connection, so that they fit into a note.
+CHANNELS_LISTED_MAX: Final = 100  # The limit is per connection, so that its report fits into one peer message.
 _TICK_S: Final = 0.5  # A new leader gets the reports after this time at most.
 _KEYS_PER_QUERY: Final = 200
-_DESCRIBED_PER_TURN: Final = 100  # Connections; then other work gets its turn.
+_DESCRIBED_PER_TURN: Final = 100  # A listing yields to the event loop after this many connections.
 ChannelMode = Literal["", "confirm", "transaction"]
 
 
@@ -39,8 +39,8 @@ class ChannelInfo(Struct, array_like=True):
     """The statistics of one AMQP channel. It is sent between members as an array, so only append fields."""
 
     number: int
-    prefetch: int  # Of each consumer; 0 if it is not set.
-    shared_prefetch: int  # Of all consumers together; 0 if it is not set.
+    prefetch: int  # This limit applies to each consumer. It is 0 if it is not set.
+    shared_prefetch: int  # This limit applies to all consumers together. It is 0 if it is not set.
     mode: ChannelMode
     consumers: int
     unacked: int
@@ -50,7 +50,7 @@ class ChannelInfo(Struct, array_like=True):
 class ClientDetails(Struct, array_like=True, frozen=True):
     """Client details from a connection's handshake. It is sent between members as an array, so only append fields."""
 
-    connected_ms: int = 0  # Wall time.
+    connected_ms: int = 0  # The client connected at this wall time.
     properties: dict[str, str] = {}
 
 
@@ -58,7 +58,7 @@ class ConnectionChannels(Struct, array_like=True):
     """A connection's channels and client details. It is sent between members as an array, so only append fields."""
 
     total: int
-    listed: list[ChannelInfo]  # Those with the lowest numbers.
+    listed: list[ChannelInfo]  # The list has the channels with the lowest numbers.
     client: ClientDetails = ClientDetails()
 
 

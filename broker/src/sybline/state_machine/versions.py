@@ -3,7 +3,7 @@
 Every member applies the same log, so all must interpret each entry alike. The version is a number in the state. It
 starts at FIRST and is raised by a `RaiseVersion` entry, which the leader proposes only once every voter and learner has
 announced support. A new command, field or rule is never used before its version. `docs/internals/state-machine.md`
-lists the changes of each version and explains how to add one.
+lists the commands and stored fields of each version, and explains how to add one.
 """
 
 from collections.abc import Iterable, Mapping

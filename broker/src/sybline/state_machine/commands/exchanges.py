@@ -55,7 +55,8 @@ class AddBinding(Command, frozen=True, tag=83):
     fields_since: ClassVar = {"to_exchange": 3, "arguments": 4}
 
     def introduced_names(self) -> tuple[str, ...]:
-        return () if self.routing_key == "*" else (self.routing_key,)  # This pattern is as old as exchanges.
+        # Version 3 already allows `*` as a binding key.
+        return () if self.routing_key == "*" else (self.routing_key,)
 
 
 class RemoveBinding(Command, frozen=True, tag=84):
