@@ -122,8 +122,8 @@ def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:
             found.add(_scheduled_rows(queue.marked.schedule, start, found))
     if is_moved is not None:
         moves = queue.moves
-        positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
-        found.add([(position, 1, _size_at(queue, moves.key_of(position))) for position in positions])
+        moved = islice(moves.positions_with_keys(start, found.end), found.runs_max + 1)
+        found.add([(position, 1, _size_at(queue, key)) for position, key in moved])
         # The size of a copy is not at hand. It only serves an estimate, so the queue's average will do.
         positions = islice(moves.duplicate_body_positions_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])

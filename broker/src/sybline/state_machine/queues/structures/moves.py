@@ -8,6 +8,7 @@ the new one is a copy: its id is its sort key with the COPY bit set, and it shar
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from typing import Any, ClassVar, Final, NamedTuple
 
 from msgspec import Struct, msgpack, structs
@@ -353,6 +354,11 @@ class MoveRecords:
     def positions_between(self, start: int, end: int) -> Iterator[int]:
         """Yield the positions of moved messages in [start, end), ascending. Do not modify the records meanwhile."""
         return self._keys_by_position.between(start, min(end, COPY))
+
+    def positions_with_keys(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """Like `positions_between`, with the sort key of each message. This saves a search for each."""
+        end = min(end, COPY)
+        return takewhile(lambda pair: pair[0] < end, self._keys_by_position.items_from(start))
 
     def is_moved(self, key: int) -> bool:
         """Return whether a key is that of a moved message."""

@@ -95,5 +95,11 @@ class SortedPairs:
                 yield number
             at, skip = at + 1, 0
 
+    def items_from(self, start: int) -> Iterator[tuple[int, int]]:
+        """Yield the pairs from the number `start` on, ascending; do not modify it while iterating."""
+        for at in range(self._chunk_index(start), len(self._numbers)):
+            skip = bisect_left(self._numbers[at], start)
+            yield from zip(self._numbers[at][skip:], self._values[at][skip:], strict=True)
+
     def _chunk_index(self, number: int) -> int:
         return (bisect_right(self._firsts, number) or 1) - 1
