@@ -12,6 +12,7 @@ from tests.bench.scaling import backlogs, consumers, memory
 from tests.bench.scaling.meter import DEADLINE_S, Cost, Meter, connect, metered_member, read_figure
 
 RESTART_GROWTH_MAX = 1.25
+HASH_KIB = 32 * 1024  # A start verifies the administrator's password. A running member needs as much for a login.
 TURNS = 10
 MESSAGES = 2_000  # Beside idle consumers.
 IDLE_S = 20.0  # A multiple of the periods in which a member checks and reports its consumers.
@@ -62,7 +63,7 @@ async def compare_backlogs(names: list[str], jobs: int) -> bool:
             await fill_and_restart(few, backlogs.FEATURES[name], jobs // 10)
             small, large = await deliver_in_turns({jobs // 10: few, jobs: many}, backlogs.FEATURES[name])
         is_met = large.is_flat_beside(small) and large.read_bytes <= backlogs.READ_BYTES_MAX
-        is_met &= peak_kib <= RESTART_GROWTH_MAX * running_kib
+        is_met &= peak_kib <= max(RESTART_GROWTH_MAX * running_kib, running_kib + HASH_KIB)
         report.row(name, *compare(small, large), running_kib // 1024, peak_kib // 1024, "" if is_met else "MISSED")
         are_met &= is_met
     return are_met
