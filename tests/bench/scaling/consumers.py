@@ -9,7 +9,7 @@ from tests.bench.scaling.meter import Meter, connect
 from tests.support.amqp import AmqpClient, Channel
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
-IDLE_S = 74.0  # Four periods of an idle consumer's keepalives.
+IDLE_S = 82.5  # Three periods of an idle consumer's keepalives.
 
 
 class Crowd(NamedTuple):
@@ -63,5 +63,5 @@ async def idle_grpc_consumer_us(meter: Meter, consumers: int) -> float:
                 (await stack.enter_async_context(connect(meter.member))).consume("idle")
             )
             stack.callback(asyncio.ensure_future(anext(consumer)).cancel)
-            await asyncio.sleep(IDLE_S / 4 / consumers)  # The timers of a fleet do not fire together.
+            await asyncio.sleep(IDLE_S / 3 / consumers)  # The timers of a fleet do not fire together.
         return (await meter.idle_us_per_s(IDLE_S) - alone_us) / consumers

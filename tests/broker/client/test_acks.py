@@ -151,7 +151,7 @@ async def test_keepalives_continue_during_processing_and_detect_an_unresponsive_
         relay.flows.set()
 
 
-async def test_consumer_skips_three_of_four_keepalives_only_while_it_holds_no_message(
+async def test_consumer_skips_five_of_six_keepalives_only_while_it_holds_no_message(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 3_600)
@@ -170,7 +170,7 @@ async def test_consumer_skips_three_of_four_keepalives_only_while_it_holds_no_me
 
     assert await count_sent(8) == 8
     await message.ack()
-    assert await count_sent(8) == 2
+    assert await count_sent(12) == 2
     await consumer.close()
 
 

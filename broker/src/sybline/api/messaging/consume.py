@@ -264,10 +264,19 @@ class ConsumeStream:
         if credit or credit_bytes:
             consumer.add_credit(credit, credit_bytes)
         if request.keepalive:
-            self._is_keepalive_due = True
-            self._writer.wake()
+            self._respond_to_keepalive()
 
     # --- responses ---
+    def _respond_to_keepalive(self) -> None:
+        """Respond inline if the writer task has nothing to send first, because waking it costs more."""
+        self._is_keepalive_due = True
+        if self._writer.is_waiting and self._try_write:
+            response = self._begin_response().SerializeToString()
+            if self._try_write(response):
+                return
+            self._work = partial(self._call.context.write, response)
+        self._writer.wake()
+
     def _on_change(self) -> None:
         """Deliver leased messages inline if that cannot block, and wake the writer task only if work remains."""
         if not self._writer.is_waiting:
