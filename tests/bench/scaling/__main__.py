@@ -40,6 +40,7 @@ async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int) -
 async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) -> list[Cost]:
     """Return the cost of a delivery for each size. The members take turns, because a busy machine raises CPU times."""
     costs = {jobs: Cost() for jobs in meters}
+    read_bytes = {jobs: read_figure(meter.member, "io", "rchar") for jobs, meter in meters.items()}
     async with AsyncExitStack() as stack:
         consumers = {}
         for jobs, meter in meters.items():
@@ -51,6 +52,9 @@ async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) 
                 async with meter.measure(share) as part:
                     await backlogs.deliver(consumers[jobs], share // TURNS)
                 costs[jobs].add(part)
+    for jobs, meter in meters.items():  # A member also reads between its turns, to fill the prefetch.
+        in_total = read_figure(meter.member, "io", "rchar") - read_bytes[jobs]
+        costs[jobs].read_bytes = in_total / (jobs // backlogs.DELIVERED_SHARE)
     return list(costs.values())
 
 
