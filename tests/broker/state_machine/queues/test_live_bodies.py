@@ -106,3 +106,20 @@ def test_scan_for_referenced_bodies_in_interleaved_streams_fills_its_batches_and
     positions, _ = scan_in_slices(machine, whole.start, whole.stop, 200)
     assert positions == [whole.start + at // 100 * PER_ENTRY + at % 100 for at in range(25_000)]
     assert 0 < len(reads) < 25_000 / 150
+
+
+@pytest.mark.parametrize("sizes", [[100], [10, 200], [10] * 99 + [5_000]], ids=["equal", "alternating", "rarely large"])
+def test_first_slice_estimates_a_large_backlog_of_dead_letters_without_exceeding_it(sizes: list[int]) -> None:
+    replicas, positions, total = Replicas(), [], 0
+    replicas.declare("a", size=10_000, dead_letter=True)
+    for size in sizes * (100 // len(sizes)):
+        positions += replicas.publish("a", 50, body=bytes(size))
+        total += 50 * size
+    while leased := replicas.fetch(replicas.root, "a", 1_000):
+        replicas.discard(replicas.root, "a", leased)
+    live = replicas.machine.live_bodies(0, positions[-1] + 1, 100)
+    assert live.end < positions[200]
+    assert live.retained[0] == 5_000
+    assert 0.8 * min(total, 5_000 * sorted(sizes)[len(sizes) // 2]) <= live.retained[1] <= total
+    assert replicas.machine.live_bodies(positions[500], positions[-7], 100).retained[0] == 4_493
+    assert replicas.machine.live_bodies(positions[2_000], positions[-1], 100).retained == (0, 0)

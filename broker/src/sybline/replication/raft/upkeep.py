@@ -177,7 +177,7 @@ class CompactionScheduler:
             survey.is_over = True
             return runs_max
         retained_bytes = survey.record_bytes + live.retained[0] * RECORD_COST_BYTES + live.retained[1]
-        # A file that a stream fills stays as it is, so its other runs need not be listed.
+        # A file that one stream or queue fills stays as it is, so its other runs need not be listed.
         is_filled = live.retained[0] and live.positions and not self._store.is_compactable(survey.file, retained_bytes)
         survey.record_bytes += live.body_bytes + len(live.positions) * RECORD_COST_BYTES
         survey.positions += live.positions

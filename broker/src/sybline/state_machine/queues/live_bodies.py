@@ -7,6 +7,7 @@ non-empty queue.
 """
 
 from array import array
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import chain, islice
@@ -26,6 +27,9 @@ from sybline.util.ranges import subranges_not_in_set
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
 _STREAM_RUNS_MIN: Final = 32  # With fewer, finding the place in each stream would cost more than its runs.
+_ESTIMATED_MOVES_MIN: Final = 4_096  # Each moved message costs a search, so this many are worth an estimate.
+_SAMPLE_SIZE: Final = 128
+_SAMPLE_OUTLIERS: Final = 8
 _Row = tuple[int, int, int]  # position, messages, bytes of each body
 _IsMoved = Callable[[int], bool]  # by key
 
@@ -38,7 +42,7 @@ class LiveRuns(NamedTuple):
     body_bytes: int  # A message in several queues counts once.
     end: int  # The result is complete up to this position.
     queues: int = 1  # how many queues were searched; each takes a few microseconds
-    # About how many runs and body bytes a stream retains in the whole range, even beyond `end`.
+    # About how many runs and body bytes a stream, or the moved messages of a queue, have in the whole range.
     retained: tuple[int, int] = (0, 0)
 
 
@@ -88,6 +92,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
     _merge_streams(streams, start, found)
     rows = found.parts[0] if len(found.parts) == 1 else sorted(chain.from_iterable(found.parts))
     retained = [_estimate_retained(segments, start, end) for _, segments in streams]
+    retained += [_estimate_moved(each, start, end) for each in queues if len(each.moves) >= _ESTIMATED_MOVES_MIN]
     most = max(retained, key=itemgetter(1), default=(0, 0))
     return _union(rows, start, found.end)._replace(queues=len(queues), retained=most)
 
@@ -176,6 +181,18 @@ def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tu
     return runs, body_bytes
 
 
+def _estimate_moved(queue: Queue, start: int, end: int) -> tuple[int, int]:
+    """Estimate the runs and bytes of the moved messages in [start, end) from a sample, or return zeros for a few.
+
+    The estimate is low on purpose: it leaves out the largest sizes, which may be rare.
+    """
+    count, keys = queue.moves.sample_keys(start, end, _SAMPLE_SIZE)
+    if count < _ESTIMATED_MOVES_MIN:
+        return 0, 0
+    sizes = sorted(average_size(_size_at(queue, key)) for key in keys)[:-_SAMPLE_OUTLIERS]
+    return count, count * sum(sizes) // _SAMPLE_SIZE
+
+
 def _undelivered_rows(runs: Runs, start: int, found: _LiveRunCollector, is_moved: _IsMoved | None) -> list[_Row]:
     rows: list[_Row] = []
     for columns in runs.columns_between(start, found.end):
@@ -203,7 +220,9 @@ def _span_rows(spans: Iterator[MessageRange], found: _LiveRunCollector, is_moved
 
 def _size_at(queue: Queue, key: int) -> int:
     """Return the body size of a message of the queue."""
-    size_bytes = queue.fresh.size_of(key)  # Most are there, and this is much faster than a search of all lists.
+    # Most are undelivered, and one list is much faster to search than all. `level` would change the state.
+    fresh, _ = queue.levels[bisect_right(queue.priorities, queue.priority_of(key)) - 1]
+    size_bytes = fresh.size_of(key)
     return next(queue.ranges(key, key + 1)).size_bytes if size_bytes is None else size_bytes
 
 

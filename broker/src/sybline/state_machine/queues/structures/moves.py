@@ -360,6 +360,10 @@ class MoveRecords:
         end = min(end, COPY)
         return takewhile(lambda pair: pair[0] < end, self._keys_by_position.items_from(start))
 
+    def sample_keys(self, start: int, end: int, size: int) -> tuple[int, Iterator[int]]:
+        """Return how many moved messages have a position in [start, end), and the sort keys of `size` of them."""
+        return self._keys_by_position.sample(start, min(end, COPY), size)
+
     def is_moved(self, key: int) -> bool:
         """Return whether a key is that of a moved message."""
         return self._find(key)[1] >= 0

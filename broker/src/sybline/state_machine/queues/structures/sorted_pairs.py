@@ -3,12 +3,14 @@
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Final
 
 from sybline.state_machine.queues.structures.ranges import NO_CHUNKS
 from sybline.util.binary import KEYS
 
 CHUNK_PAIRS: Final = 1024
+_SPREAD: Final = (5**0.5 - 1) / 2  # Steps of the golden ratio cover a range evenly, and follow no period in its data.
 
 
 class SortedPairs:
@@ -100,6 +102,21 @@ class SortedPairs:
         for at in range(self._chunk_index(start), len(self._numbers)):
             skip = bisect_left(self._numbers[at], start)
             yield from zip(self._numbers[at][skip:], self._values[at][skip:], strict=True)
+
+    def sample(self, start: int, end: int, size: int) -> tuple[int, Iterator[int]]:
+        """Return how many numbers are in [start, end), and the values of `size` of them, spread over that range."""
+        if not self._firsts:
+            return 0, iter(())
+        first, last = self._chunk_index(start), self._chunk_index(end)
+        offsets = [0, *accumulate(map(len, self._numbers[first:last]))]
+        skip = bisect_left(self._numbers[first], start)
+        count = offsets[-1] + bisect_left(self._numbers[last], end) - skip
+
+        def value_at(rank: int) -> int:
+            at = bisect_right(offsets, rank) - 1
+            return self._values[first + at][rank - offsets[at]]
+
+        return count, (value_at(skip + int(turn * _SPREAD % 1 * count)) for turn in range(size if count > 0 else 0))
 
     def _chunk_index(self, number: int) -> int:
         return (bisect_right(self._firsts, number) or 1) - 1
