@@ -102,6 +102,8 @@ class ApiServer:
             address = join_address(self._host or "::", self.port)
             raise OSError(error.errno, f"cannot listen for gRPC on {address}: in use or not allowed") from error
         self._is_listening = True
+        # Confirms and deliveries would otherwise wait behind all the requests of the next event loop iteration.
+        self.api_context.log.on_applied(engine.flush)
         self._tasks = [
             supervise(engine.wait_stopped(), name="client API", die=self._die),
             supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),

@@ -123,6 +123,28 @@ async def test_requests_are_dispatched_in_order_until_the_handler_stops(api: Api
         assert raw.bodies[1] == b"".join(map(h2.message, (b"a", b"bb", b"stop")))
 
 
+async def test_flush_sends_responses_at_once_but_never_from_a_callback_of_the_library(api: Api) -> None:
+    unsent_bytes, was_in_callback = [], []
+
+    async def serve(context: Any) -> None:
+        def flush_when_done(_: object) -> None:
+            shared.flush_soon(lambda: was_in_callback.append(shared.is_in_callback))
+            shared.flush()
+
+        shared = context._owner.shared
+        context.add_done_callback(flush_when_done)
+        await context.read()
+        context.try_write(b"a response")
+        shared.flush()
+        unsent_bytes.append(context._unsent_bytes)
+
+    async with serving(api, serve) as port, raw_client(port) as raw:
+        raw.send(h2.call(1, PATH))
+        assert await raw.status(1) == "0"
+        await wait_for(lambda: was_in_callback, what="the deferred flush")
+    assert (unsent_bytes, was_in_callback) == ([0], [False])
+
+
 async def test_ping_ack_is_delayed_only_after_small_responses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(api, echo) as port, raw_client(port) as raw:
         monkeypatch.setattr("sybline.api.engines.nghttp2.connection._PING_ACK_DELAY_S", 3_600)

@@ -87,6 +87,9 @@ class GrpcioEngine:
         self._server, self._address = server, (listener.host or "localhost", port)
         return port
 
+    def flush(self) -> None:
+        """Do nothing, because the library's own threads send the responses."""
+
     async def stop(self, grace_s: float) -> None:
         self._stopping = asyncio.create_task(self._server.stop(grace_s))
         # gRPC closes the port in a thread, without notification.

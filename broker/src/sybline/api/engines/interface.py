@@ -51,6 +51,9 @@ class GrpcEngine(Protocol):
             OSError: the port cannot be used.
         """
 
+    def flush(self) -> None:
+        """Send the responses that were queued without blocking now, instead of in the next event loop iteration."""
+
     async def stop(self, grace_s: float) -> None:
         """Send GOAWAY to all clients, and return once the port is closed. Calls are cancelled after `grace_s`."""
 

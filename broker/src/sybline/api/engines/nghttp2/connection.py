@@ -181,7 +181,11 @@ class Connection:
             self.on_overhead_frame()
             self.request_flush()  # It may have been the last one after a GOAWAY.
         if stream is not None:
-            stream.close()
+            self.shared.is_in_callback = True  # The call's done callbacks may do anything, even commit a command.
+            try:
+                stream.close()
+            finally:
+                self.shared.is_in_callback = False
 
     def reset_after_flush(self, stream_id: int) -> None:
         """Reset a stream once its trailers are sent. An earlier reset would drop them."""

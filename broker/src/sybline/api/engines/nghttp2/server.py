@@ -44,6 +44,9 @@ class Nghttp2Engine:
         ]
         return self._acceptors[0].port
 
+    def flush(self) -> None:
+        self._shared.flush()
+
     async def stop(self, grace_s: float) -> None:
         for acceptor in self._acceptors:
             acceptor.close()

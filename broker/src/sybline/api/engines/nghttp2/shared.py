@@ -40,6 +40,7 @@ class PortState:
         self.timers = CoarseTimers()
         self.decompressor = Decompressor(listener.request_bytes_max)
         self.calls: set[object] = set()  # A call counts until its stream is closed and its handler has ended.
+        self.is_in_callback = False  # A callback of libnghttp2 is running code from outside the engine.
         self._routes: dict[bytes, MethodRoute] = {}
         self._flushes: list[Callable[[], None]] = []
 
@@ -65,12 +66,15 @@ class PortState:
         raise StatusError(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
     def flush_soon(self, flush: Callable[[], None]) -> None:
-        """Call `flush` in the next event loop iteration, in one callback shared by all connections."""
+        """Call `flush` in the next event loop iteration at the latest, in one callback shared by all connections."""
         if not self._flushes:
-            self.loop.call_soon(self._flush)
+            self.loop.call_soon(self.flush)
         self._flushes.append(flush)
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Flush the connections that have asked for it, unless that would enter libnghttp2 from its own callback."""
+        if self.is_in_callback:
+            return
         flushes, self._flushes = self._flushes, []
         for flush in flushes:
             flush()
