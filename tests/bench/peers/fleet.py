@@ -17,7 +17,7 @@ from tests.bench.peers.table import Row
 
 FLEET, COST, CONSUMERS = "Fleet", "Cost per message", "Many consumers"
 CAPACITY, CONNECTIONS = "Capacity", "Cost of connections"  # of docs/sizing.md; only Sybline has them
-ONE_QUEUE, MANY_QUEUES, _UNARY = "1 queue", "20 queues", "1 queue, `SubmitMessage`"
+ONE_QUEUE, MANY_QUEUES, UNARY = "1 queue", "20 queues", "1 queue, `SubmitMessage`"
 FLOW_S = 3.0
 IDLE_S = 10.0  # of each phase; longer than any interval of keepalives and lease renewals
 RUN_S_MAX = 480.0  # besides the measured phases; the program's own timeouts are shorter
@@ -149,7 +149,7 @@ def _flow(name: str, title: str, *flags: str, rate: int = 0) -> Scenario:
         figures = await run_flow(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags)
         values = dict(_scenario_values(broker, name, figures, rows))
         if title == ONE_QUEUE and broker.kind == "peer":  # It has no other way to publish.
-            values[flow_rows(_UNARY)["per_s"]] = figures["per_s"]
+            values[flow_rows(UNARY)["per_s"]] = figures["per_s"]
         return values
 
     return Scenario(name, tuple(rows.values()), measure, has_tls=True)
@@ -199,7 +199,7 @@ def _failover(name: str, consumers: int) -> Scenario:
 FLOWS = (
     _flow("fleet-1", ONE_QUEUE),
     _flow("fleet-1-prefetch-1", "1 queue, prefetch 1", "-prefetch=1"),
-    _flow("fleet-1-unary", _UNARY, "-unary"),
+    _flow("fleet-1-unary", UNARY, "-unary"),
     _flow("rate-100", "100/s offered", rate=100),
     _flow("rate-1000", "1,000/s offered", rate=1_000),
     _flow("rate-2000", "2,000/s offered", rate=2_000),

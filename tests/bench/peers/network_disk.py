@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tests.bench.peers import installing
-from tests.bench.peers.fleet import FLEET
+from tests.bench.peers.fleet import FLEET, UNARY
 from tests.bench.peers.scenarios import LIGHT, Values
 from tests.bench.peers.table import Row
 
@@ -58,7 +58,8 @@ def install_nats_server(say: installing.Say) -> Path:
 
 def move_row(row: Row) -> Row | None:
     """Return a row's place in the table of this disk, or None if it says nothing about waiting."""
-    return replace(row, table=TABLE) if row.table in (FLEET, LIGHT) else None
+    is_measured = row.table in (FLEET, LIGHT) and UNARY not in row.title  # The peers also report that row.
+    return replace(row, table=TABLE) if is_measured else None
 
 
 def check_and_move(values: Values) -> Values:

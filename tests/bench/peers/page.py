@@ -8,7 +8,7 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from statistics import median
 
-from tests.bench.peers import table
+from tests.bench.peers import network_disk, table
 from tests.bench.peers.brokers import MEMBERS
 from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, FLEET, MANY_QUEUES, flow_rows
 from tests.bench.peers.scenarios import PYTHON
@@ -16,9 +16,10 @@ from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
 MEASURED_ON = "Measured on "  # begins the line below a table that names the machine
-SUMMARY = "Performance"
+SUMMARY, NETWORK_SUMMARY = "Performance", "On a network disk"
 PAGES = {  # of the tables that are not in docs/performance.md
     SUMMARY: "README.md",
+    NETWORK_SUMMARY: "README.md",
     CAPACITY: "docs/sizing.md",
     CONNECTIONS: "docs/sizing.md",
     COST: "docs/internals/benchmarks.md",
@@ -32,6 +33,7 @@ SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
     "pipelined, 1 KiB": "Pipelined publishing",
     "consume and ack a backlog": "Consuming a backlog",
 }
+NETWORK_TITLES = SUMMARY_TITLES | {"1,000/s offered: publish to receive, p99": "The same, p99"}
 ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
 
@@ -53,10 +55,11 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
+    summary = dict(_summarise_network_disk(rows, shown))
     if any(column.kind == "peer" for column in table.columns_of(FLEET, shown)):
-        summary = _summarise(rows, shown)
-        rows = [*rows, *dict.fromkeys(row for _, row in summary)]
-        shown |= summary
+        summary |= _summarise([row for row in rows if row.table != network_disk.TABLE], shown)
+    rows = [*rows, *dict.fromkeys(row for _, row in summary)]
+    shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
         if "ours" in kinds and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
@@ -81,6 +84,17 @@ def _summarise(rows: Sequence[Row], results: Results) -> Results:
         (column, replace(row, title=title, table=SUMMARY)): [median(results[column, row])]
         for row, title in titles.items()
         for column in columns
+        if (column, row) in results
+    }
+
+
+def _summarise_network_disk(rows: Sequence[Row], results: Results) -> Results:
+    """Return the medians of the rows that were measured on the simulated disk."""
+    return {
+        (column, replace(row, title=NETWORK_TITLES[row.title], table=NETWORK_SUMMARY)): [median(results[column, row])]
+        for row in rows
+        if row.table == network_disk.TABLE and row.title in NETWORK_TITLES
+        for column in table.columns_of(network_disk.TABLE, results)
         if (column, row) in results
     }
 

@@ -224,6 +224,16 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
+def test_network_disk_has_tables_of_its_own_in_readme_and_manual(tmp_path: Path) -> None:
+    rows = list(filter(None, map(network_disk.move_row, flow_rows("20 queues").values())))
+    page.update_docs(tmp_path, "a slow disk.", rows, {(column, rows[0]): [77.0] for column in (OURS, SAFE)})
+    for name, heading in (("README.md", "### On a network disk"), ("docs/performance.md", "### Network disk")):
+        before, _, after = (tmp_path / name).read_text().partition(heading)
+        assert "20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured on a slow disk." in after
+        assert "a slow disk" not in before
+
+
+@pytest.mark.usefixtures("pages")
 def test_generated_docs_state_the_worst_benchmark_result_and_a_cores_per_node_estimate(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
