@@ -9,6 +9,7 @@ import pytest
 
 from sybline.replication import engine
 from sybline.replication.engine import Engine
+from sybline.replication.member import Member
 from sybline.replication.raft import group_commit
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.group_commit import GroupCommit
@@ -50,6 +51,20 @@ def test_nothing_is_held_on_an_idle_member_or_a_fast_disk(busy_share: float, is_
     assert not commit.should_linger(1.001, in_flight=5, is_blocked=True)
 
 
+@pytest.fixture
+def always_paced(monkeypatch) -> None:
+    """Make every disk slow and every member busy, and let no hold end by its timer."""
+    monkeypatch.setattr(threads, "QUICK_S", 0.0)
+    monkeypatch.setattr(group_commit, "HOLD_S", 3_600)
+    monkeypatch.setattr(engine, "thread_busy_s", time.monotonic)
+
+
+async def publish_in_rounds(root: Root, member: Member) -> None:
+    for _ in range(30):
+        await asyncio.gather(*(root.publish(member) for _ in range(3)))
+
+
+@pytest.mark.usefixtures("always_paced")
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_held_command_goes_on_when_the_sync_ends(tmp_path: Path, monkeypatch, role: str) -> None:
     may_sync, run_sync = threading.Event(), RaftCore._run_sync
@@ -59,16 +74,12 @@ async def test_held_command_goes_on_when_the_sync_ends(tmp_path: Path, monkeypat
         Engine, "_on_synced", lambda own: (on_synced(own), is_still_held.append(own._forwarding.is_held))
     )
     monkeypatch.setattr(RaftCore, "_run_sync", lambda *arguments: may_sync.wait(HANG_S) and run_sync(*arguments))
-    monkeypatch.setattr(threads, "QUICK_S", 0.0)
-    monkeypatch.setattr(group_commit, "HOLD_S", 3_600)
-    monkeypatch.setattr(engine, "thread_busy_s", time.monotonic)
     async with running(Group(tmp_path)) as group:
         root = await Root.create(leader := await group.leader())
         member = leader if role == "leader" else (await group.followers())[0]
         node = engine_of(member).node
         commit = node.group_commit if role == "leader" else engine_of(member)._forwarding
-        for _ in range(30):
-            await asyncio.gather(*(root.publish(member) for _ in range(3)))
+        await publish_in_rounds(root, member)
         may_sync.clear()
         first = asyncio.create_task(root.publish(leader))
         await until(lambda: node.is_syncing and node.journal.last > node.commit_index, "a sync")
@@ -77,6 +88,26 @@ async def test_held_command_goes_on_when_the_sync_ends(tmp_path: Path, monkeypat
         may_sync.set()
         assert await first != await second
     assert not any(is_still_held), "a follower forwards its commands with the response to the leader"
+
+
+@pytest.mark.usefixtures("always_paced")
+async def test_follower_holds_no_command_while_the_others_commit_without_its_disk(tmp_path: Path, monkeypatch) -> None:
+    may_sync, run_sync, hung = threading.Event(), RaftCore._run_sync, []
+
+    def sync_unless_hung(core: RaftCore, batch) -> None:
+        assert core not in hung or may_sync.wait(HANG_S)
+        run_sync(core, batch)
+
+    monkeypatch.setattr(RaftCore, "_run_sync", sync_unless_hung)
+    async with running(Group(tmp_path)) as group:
+        root = await Root.create(await group.leader())
+        follower = (await group.followers())[0]
+        await publish_in_rounds(root, follower)
+        assert engine_of(follower).node.is_disk_slow
+        hung.append(engine_of(follower).node)
+        await publish_in_rounds(root, follower)
+        assert engine_of(follower).node.own_lag_entries >= 60
+        may_sync.set()
 
 
 async def test_large_syncs_do_not_make_a_disk_count_as_slow(tmp_path: Path, monkeypatch) -> None:

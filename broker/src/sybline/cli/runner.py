@@ -65,6 +65,7 @@ def run_client(
     from sybline.cli.member_client import CommandFailed
     from sybline.cli.signals import StoppedBySignal
 
+    arguments.if_stopped = if_stopped
     try:
         return work(load(arguments))
     except (UsageError, ProfileError) as error:
@@ -72,7 +73,7 @@ def run_client(
     except CommandFailed as error:
         return _print_error(error, 1)
     except StoppedBySignal as error:
-        return _print_error(f"stopped by {error}; {getattr(arguments, 'if_stopped', if_stopped)}", error.status)
+        return _print_error(f"stopped by {error}; {arguments.if_stopped}", error.status)
     except KeyboardInterrupt:  # at a prompt, before anything was sent
         return _print_error("interrupted; nothing was done", INTERRUPTED_STATUS)
 

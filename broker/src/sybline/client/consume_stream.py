@@ -25,7 +25,7 @@ SILENT_KEEPALIVES_MAX: Final = 12
 KEEPALIVE_RESPONSE_S: Final = 3.0
 # An idle consumer has no lease to lose, so it skips this many keepalives in a row. Pings still find a dead member.
 SKIPPED_KEEPALIVES_MAX: Final = 5
-# Of the usual interval, so that the next keepalive comes before a third ping, and before a proxy's timeout of 30 s.
+# A skipped interval is this share of the usual one, so that the next keepalive precedes a third ping and 30 s.
 _SKIPPED_INTERVAL: Final = 0.9
 _ATTEMPTS_MAX: Final = 32_767  # Of the wire contract.
 _FIRST_ACKS: Final = 2  # The request that repeats the acks of the stream before.

@@ -94,7 +94,11 @@ class AccountAdministration:
         await self._gate.catch_up(call)
         verdicts = []
         for each in checks:
-            verdicts.append(self._machine().decide(call.caller, parse_access_check(each)) is None)
+            question = parse_access_check(each)
+            if question.action == Action.CHANGE_PASSWORD and each.entity not in ("", call.caller.account):
+                verdicts.append(self._check_setting_password(call.caller.user, each.entity) is None)
+            else:
+                verdicts.append(self._machine().decide(call.caller, question) is None)
             await asyncio.sleep(0)  # Each may match costly expressions.
         return verdicts
 
@@ -126,7 +130,7 @@ class AccountAdministration:
         return build_check_access_response(found, question, denial).SerializeToString()
 
     def _check_setting_password(self, user: str, other: str) -> Verdict:
-        """Return the rejection that `user` would get from SetPassword for another user, or None."""
+        """Return why `user` lacks the permissions of SetPassword for another user, or None."""
         vhost = self._machine().vhost(DEFAULT_VHOST)
         for action in SET_PASSWORD_NEEDS:
             if (denial := vhost.decide(user, PerformAction(action))) is not None:

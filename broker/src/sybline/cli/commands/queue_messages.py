@@ -300,7 +300,7 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Move dead letters back to their source queue in batches. QUEUE may name that queue or its dead-letter queue."""
     queue, wanted = await _find_dead_letter_queue(client, arguments.name), read_filter(arguments)
     target = describe_dead_letter_target(queue, QueueOptions.effective_of(queue))
-    if target and not queue.counts.dead_letters:
+    if target and queue.name == arguments.name and not queue.counts.dead_letters:
         text = f"queue {queue.name} sends its dead letters to {target}; redrive the queue that holds them"
         print_diagnostics([escape_controls(text)], kind="note: ")
     if not list_conditions(wanted):

@@ -112,7 +112,7 @@ class RaftCore(SyncObjAdapter):
         self._write_sent = write_sent
         self._syncing: SyncBatch | None = None
         self.syncs_ended = 0
-        self._slow_syncs = 0  # how many syncs in a row were small and followed a slow one
+        self._slow_syncs = 0  # This many syncs in a row were small, and followed a slow one.
         self._outbox: list[tuple[int, RaftMessage]] = []  # messages that wait for the next sync
         self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
         self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
@@ -225,6 +225,11 @@ class RaftCore(SyncObjAdapter):
     def is_syncing(self) -> bool:
         """Return whether a sync of the log is in progress."""
         return self._syncing is not None
+
+    @property
+    def is_syncing_for_commit(self) -> bool:
+        """Return whether a sync is in progress, and the other members have not committed its entries without it."""
+        return self._syncing is not None and self.commit_index <= self.journal.durable
 
     @property
     def is_disk_slow(self) -> bool:

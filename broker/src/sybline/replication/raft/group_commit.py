@@ -12,8 +12,8 @@ Proposals therefore linger only if both conditions hold (ADR-0013):
 The linger is also capped by CPU time used, which passes more slowly on a CPU-throttled member, so that such a member
 still gets large batches. An urgent proposal ends the linger (ADR-0031).
 
-A slow disk sets the pace of a busy member instead (ADR-0054). Proposals are held for the commit or sync in progress,
-which they could not overtake. Then they are flushed at once, unless there are so many callers that lingering pays.
+A slow disk sets the pace of a busy member instead (ADR-0054). All proposals, urgent ones too, are held for the commit
+in progress. Then they are flushed at once, unless there are so many callers that lingering pays.
 """
 
 import math
@@ -25,7 +25,7 @@ from sybline import limits
 # The expected batch size decays by this factor with each flush, because callers return in groups of all sizes.
 EXPECTED_KEPT: Final = 0.9
 HOLD_S: Final = 0.02  # After a flush, proposals are held at most this long, because a disk or a peer may hang.
-MANY_CALLERS: Final = 32  # With this many, proposals also linger on a slow disk.
+MANY_CALLERS: Final = 32  # With this many callers, proposals also linger on a slow disk.
 
 
 class GroupCommit:
@@ -66,10 +66,10 @@ class GroupCommit:
         self._cpu_s = cpu_s
         self._is_disk_slow = is_disk_slow
         self.is_lingering = False  # whether the pending proposals are lingering
-        self.is_held = False  # whether they linger for a commit or sync, and not for more proposals
-        self._paced_until_s = -math.inf  # until when the disk sets the pace
-        self._flushed_s = self._flushed_work_s = 0.0  # time of the last flush, and `work_s` at that time
-        self.is_urgent = False  # whether one of them must not linger
+        self.is_held = False  # They wait for the commit in progress, and not for more proposals.
+        self._paced_until_s = -math.inf  # The disk sets the pace until this time.
+        self._flushed_s = self._flushed_work_s = 0.0  # The time of the last flush, and `work_s` at that time.
+        self.is_urgent = False  # One of the pending proposals must not wait for more.
         self.waiting = 0  # number of pending proposals
         self._ends_s = -math.inf  # when they are flushed at the latest
         self._cpu_ends_s = 0.0  # the same in CPU time
@@ -107,13 +107,16 @@ class GroupCommit:
     def should_linger(self, now_s: float, *, in_flight: int, is_blocked: bool = False) -> bool:
         """Return whether the pending proposals should wait, instead of being flushed now.
 
-        With `is_blocked`, a commit or sync is in progress that they could not overtake. Call this again when it ends.
+        With `is_blocked`, a commit is in progress that they could not overtake. Call this again when that changes.
         """
         is_paced = now_s < self._paced_until_s
         self.is_held = is_paced and is_blocked
-        if self.is_held or (is_paced and self._expected < MANY_CALLERS):
-            self.is_lingering = self.is_held
-            return self.is_held
+        if self.is_held:
+            self.is_lingering = True
+            return True
+        if is_paced and self._expected < MANY_CALLERS:
+            self.is_lingering = False
+            return False
         self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more_proposals(in_flight)
         if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()

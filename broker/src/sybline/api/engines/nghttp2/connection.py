@@ -181,7 +181,7 @@ class Connection:
             self.on_overhead_frame()
             self.request_flush()  # It may have been the last one after a GOAWAY.
         if stream is not None:
-            self.shared.is_in_callback = True  # The call's done callbacks may do anything, even commit a command.
+            self.shared.is_in_callback = True  # A done callback may propose, and a test broker applies that at once.
             try:
                 stream.close()
             finally:
