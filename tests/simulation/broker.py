@@ -47,6 +47,7 @@ from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host
 from tests.simulation.questions import Questions
 from tests.simulation.random_users import RandomUsers
+from tests.simulation.scattered_reads import ScatteredReads
 from tests.simulation.state_checks import WatchedStateCheck
 from tests.simulation.streams import Consumer, Heard, Producer, Program
 from tests.simulation.violation import Violation
@@ -161,6 +162,9 @@ class BrokerClients:
         host, wire = self._host, Wire(self._host)
         self._node = node
         host.check_bodies(self.state)
+        self._scattered_reads = ScatteredReads(host.journal, host.totals)
+        if not host.may_have_damage:  # The read would report it before the member finds it.
+            self._scattered_reads.check(self.state)
         self._log_time = LogTime(host.clock)
         self._log_time.resync(self.state.machine.now_ms)
         self._is_stamped = False
@@ -384,4 +388,5 @@ class BrokerClients:
 
     def check_settled(self) -> None:
         self._host.check_bodies(self.state)
+        self._scattered_reads.check(self.state)
         self._workload.audit.check(self._host.member, self._node.applied_index, self.state.machine)

@@ -107,6 +107,7 @@ class Host:
         self.events = events
         self.network = network
         self._checker = checker
+        self.totals, self.may_have_damage = checker.totals, manner.recovers
         self._manner = manner
         self._application = application
         self.clock = HostClock(events)

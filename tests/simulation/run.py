@@ -42,6 +42,7 @@ REPORTED = (
     "logs recovered",
     "repairs",
     "compactions",
+    "reads through maps",
     "restores",
     "diverged",
     "cuts",
