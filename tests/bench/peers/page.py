@@ -33,7 +33,9 @@ SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
     "pipelined, 1 KiB": "Pipelined publishing",
     "consume and ack a backlog": "Consuming a backlog",
 }
-NETWORK_TITLES = SUMMARY_TITLES | {"1,000/s offered: publish to receive, p99": "The same, p99"}
+NETWORK_TITLES = SUMMARY_TITLES | {
+    "1,000/s offered: publish to receive, p99": "Publish to receive at 1,000 messages/s, p99"
+}
 ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
 
@@ -91,9 +93,10 @@ def _summarise(rows: Sequence[Row], results: Results) -> Results:
 def _summarise_network_disk(rows: Sequence[Row], results: Results) -> Results:
     """Return the medians of the rows that were measured on the simulated disk."""
     return {
-        (column, replace(row, title=NETWORK_TITLES[row.title], table=NETWORK_SUMMARY)): [median(results[column, row])]
+        (column, replace(row, title=shown, table=NETWORK_SUMMARY)): [median(results[column, row])]
+        for title, shown in NETWORK_TITLES.items()
         for row in rows
-        if row.table == network_disk.TABLE and row.title in NETWORK_TITLES
+        if (row.table, row.title) == (network_disk.TABLE, title)
         for column in table.columns_of(network_disk.TABLE, results)
         if (column, row) in results
     }
