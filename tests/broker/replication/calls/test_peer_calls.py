@@ -50,6 +50,8 @@ class FakeNode:
     member = MEMBER
     applied_index = 10
 
+    is_syncing_for_commit = False
+
     def __init__(self) -> None:
         self.received: list[tuple[int, Message]] = []
         self.appended: list[tuple[bytes, Callable[[ProposalRejection], None]]] = []
