@@ -29,7 +29,7 @@ class TermStart(Struct, array_like=True, frozen=True):
     """The first command of a term.
 
     After a rollback of all disks, the log repeats terms and indexes. It does not repeat this command, whose origin is
-    random, and whose time depends on how long the election took.
+    random. A command of the leader has no origin, so its random sequence is stored instead.
     """
 
     index: int

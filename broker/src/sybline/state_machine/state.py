@@ -197,7 +197,7 @@ class State:
         self.index = meta.index
         self.now_ms = max(self.now_ms, meta.now_ms)
         if meta.term != self.term and self.version >= versions.TERM_STARTS:
-            start = TermStart(meta.index, meta.term, meta.now_ms, meta.origin)
+            start = TermStart(meta.index, meta.term, meta.now_ms, meta.origin or meta.sequence)
             self.term, self.term_starts = meta.term, (*self.term_starts, start)[-limits.TERM_STARTS_MAX :]
         self.first_free_key = meta.index * limits.BATCH_MESSAGES_MAX
         self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0

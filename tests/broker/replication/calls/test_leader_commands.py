@@ -252,3 +252,13 @@ def test_the_status_names_the_members_whose_clocks_differ() -> None:
     )
     assert "member 2 is 6 s ahead, so the leader does not correct" in describe_skew(view_of(1, 0, 6_000, None))
     assert "does not correct" not in describe_skew(view_of(2, 6_000, 0, 6_000))
+
+
+def test_terms_that_begin_with_the_same_clock_correction_at_the_same_log_time_are_told_apart() -> None:
+    starts = []
+    for leader in (Leader(version=7), Leader(version=7)):
+        leader.commands.correct_clock()
+        leader.state.apply(2, 2, leader.queued[0])
+        starts.append(leader.state.machine.term_starts[-1])
+    assert (starts[0].term, starts[0].now_ms) == (starts[1].term, starts[1].now_ms)
+    assert starts[0] != starts[1]

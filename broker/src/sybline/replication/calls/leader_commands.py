@@ -5,6 +5,7 @@ clock slightly behind the leader's (L-10). A forward correction makes already de
 leader proposes it before it timestamps further commands.
 """
 
+import secrets
 from collections.abc import Callable
 from typing import Final
 
@@ -22,7 +23,7 @@ from sybline.state_machine.commands import AnyCommand, RaiseVersion, SetClock, T
 
 log = structlog.get_logger(__name__)
 
-LEADER_ORIGIN: Final = 0  # of these commands; they have no sequence
+LEADER_ORIGIN: Final = 0  # These commands are not deduplicated.
 
 CLOCK_LAG_MS: Final = 8  # A correction puts the state's clock this far behind the leader's, so that nothing is early.
 CLOCK_DRIFT_MS_MAX: Final = 6  # The state's clock may drift this far from there. It must be less than CLOCK_LAG_MS.
@@ -52,6 +53,7 @@ class LeaderCommands:
         self._peer_clocks = peer_clocks
         self._version_to_raise = version_to_raise
         self._counters = counters
+        self._nonce = secrets.randbits(63)  # It takes the place of their sequence, for `TermStart`.
         self.ticks = TickSource(state)
         self._agreed_term = 0  # that of the last comparison, if the clocks agreed
         self._term = 0  # the term that the next four belong to
@@ -140,4 +142,4 @@ class LeaderCommands:
             self.ticks.on_tick_done(self._clock.monotonic_s())
 
     def _propose(self, command: AnyCommand, rejected: Callable[[ProposalRejection], None]) -> None:
-        self._node.propose(encode_request(LEADER_ORIGIN, 0, 0, command, self._log_time.stamp_ms()), rejected)
+        self._node.propose(encode_request(LEADER_ORIGIN, self._nonce, 0, command, self._log_time.stamp_ms()), rejected)
