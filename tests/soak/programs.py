@@ -94,7 +94,7 @@ def amqp() -> None:
 def build_celery(url: str, ca: str) -> Any:
     from celery import Celery
 
-    import sybline.celery  # noqa: F401
+    import sybline.celery  # noqa: F401 - the import registers the transport
 
     app = Celery("soak", broker=url, set_as_current=False)
     app.conf.update(task_acks_late=True, broker_use_ssl={"ca_certs": ca})

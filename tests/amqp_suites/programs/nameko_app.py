@@ -10,11 +10,11 @@ eventlet.monkey_patch()
 
 import sys  # noqa: E402 - nameko needs the patch before any other import
 
-from nameko.rpc import RpcProxy, rpc  # noqa: E402
-from nameko.runners import ServiceRunner  # noqa: E402
-from nameko.standalone.rpc import ClusterRpcProxy  # noqa: E402
+from nameko.rpc import RpcProxy, rpc  # noqa: E402 - the patch comes first
+from nameko.runners import ServiceRunner  # noqa: E402 - the patch comes first
+from nameko.standalone.rpc import ClusterRpcProxy  # noqa: E402 - the patch comes first
 
-from tests.amqp_suites.programs import events  # noqa: E402
+from tests.amqp_suites.programs import events  # noqa: E402 - the patch comes first
 
 FRONT, BACK = f"front-{events.run_name()}", f"back-{events.run_name()}"
 

@@ -216,6 +216,7 @@ def test_stream_bodies_survive_compaction_and_power_loss_and_trimming_frees_disk
     assert any(file.name.number for file in broker.journal.cold.tier), "some files were compacted"
     for _ in range(2):
         pages, read_page = [], broker.journal.checkpoints.read_page
+        # The function is called only within this iteration, so late binding is harmless.
         monkeypatch.setattr(broker.journal.checkpoints, "read_page", lambda n: pages.append(n) or read_page(n))  # noqa: B023
         assert list(map(broker.body, positions(broker.state.machine))) == expected
         assert len(pages) > 50, "the closed segments are on disk"
