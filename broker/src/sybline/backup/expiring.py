@@ -34,7 +34,7 @@ def describe_expiring_messages(found: Sequence[ExpiringMessageCount], *, is_susp
     """Yield a line for each of the queues that will lose the most messages, followed by advice."""
     for each in sorted(found, key=lambda each: -each.messages)[:_QUEUES_SHOWN]:
         where = f"vhost {each.vhost}: " * bool(each.vhost)
-        cause = each.cause + ", if the queue stays unused" * (each.cause == QUEUE_EXPIRY)
+        cause = f"{each.cause}, if the queue stays unused" if each.cause == QUEUE_EXPIRY else each.cause
         yield f"{where}queue {each.queue}: {format_count(each.messages, 'message')} due for deletion by {cause}"
     total = format_count(sum(each.messages for each in found), "message")
     if is_suspended:
