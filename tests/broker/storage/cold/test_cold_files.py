@@ -16,7 +16,16 @@ from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointThresholds
 from sybline.state_machine import versions
-from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
+from sybline.state_machine.commands import (
+    ConfigureQueue,
+    DeclareQueue,
+    DeliveryOptions,
+    EnqueueFrame,
+    EnqueueRun,
+    RaiseVersion,
+    Reject,
+)
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.metadata.routing import RoutingMetadata, RoutingMetadataIndex
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import LiveMessages
@@ -28,6 +37,7 @@ from sybline.util.binary import KEYS, NUMBERS
 from tests.simulation.disk import Faults, SimulatedDisk, SimulatedFile
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER, PER_ENTRY, QUEUE, LoneBroker
+from tests.support.replicas import ranges_of
 
 pytestmark = pytest.mark.slow
 
@@ -269,6 +279,29 @@ def test_with_many_queues_one_file_is_scanned_for_live_messages_per_loop_iterati
     finish_compaction(broker)
     assert len(looks) > len(cold_names(broker)) > 1
     assert len(set(looks)) == len(looks)
+
+
+def test_survey_lists_few_messages_of_a_file_that_dead_letters_fill(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each costs a search, in every round."""
+    ask, listed = MachineState.live_bodies, [0]
+
+    def count(state: MachineState, start: int, end: int, runs_max: int) -> LiveRuns:
+        listed.append(len((live := ask(state, start, end, runs_max)).positions))
+        return live
+
+    broker = broker_on(options=JournalOptions(segment_bytes=1 << 20, recent_bytes=0, margin_entries=1, margin_bytes=1))
+    broker.apply(RaiseVersion(versions.KNOWN))
+    broker.apply(DeclareQueue(CALLER, "failed", "failed", 100_000, -1, False))
+    broker.apply(ConfigureQueue(CALLER, QUEUE, 100_000, -1, 0, QueueFeatures(dead_letter_routing_key="failed")))
+    for _ in range(12):
+        broker.publish(*[bytes(200)] * 1_000)
+        broker.apply(Reject(CALLER, QUEUE, ranges_of(broker.fetch(1_000))))
+    monkeypatch.setattr(MachineState, "live_bodies", count)
+    finish_compaction(broker)
+    needs = broker.journal.cold.tier.files[0].needs
+    assert needs is not None
+    assert needs.record_bytes > 900_000
+    assert 0 < max(listed) <= 1_000
 
 
 def test_scan_for_live_messages_during_compaction_of_the_same_file_loses_no_message(

@@ -26,6 +26,7 @@ SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause 
 CATCH_UP_RESTS: Final = 3  # the same factor while files wait for their first slow scan
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
 ROUND_RUNS_MAX: Final = 32_768  # A file with more live runs is surveyed outside the rounds.
+FIRST_SLICE_RUNS: Final = 512  # The estimate that comes with a slice often spares the rest of the file.
 WORK_POLL_S: Final = 0.1  # poll interval while there is no work
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
@@ -171,6 +172,8 @@ class CompactionScheduler:
 
     def _scan_slice(self, survey: _FileScan, runs_max: int) -> int:
         """Scan part of a file. Return the cost: the larger of the message ranges found and the queues visited."""
+        if not survey.positions:
+            runs_max = min(runs_max, FIRST_SLICE_RUNS)
         try:
             live = self._state.live_bodies(survey.position, survey.end, runs_max)
         except DataDamaged:  # The file stays as it is until the stream's index is repaired.
