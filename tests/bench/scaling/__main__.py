@@ -5,6 +5,7 @@ import asyncio
 import sys
 import time
 from contextlib import AsyncExitStack
+from typing import NamedTuple
 
 from sybline import limits
 from tests.bench.report import Report, ratio
@@ -14,6 +15,7 @@ from tests.bench.scaling.meter import DEADLINE_S, Cost, Meter, connect, metered_
 RESTART_GROWTH_MAX = 1.25
 HASH_KIB = 32 * 1024  # A start verifies the administrator's password. A running member needs as much for a login.
 TURNS = 10
+ROWS_AT_ONCE = 5  # Each takes about 1.5 GB of disk space.
 MESSAGES = 2_000  # Beside idle consumers.
 IDLE_S = 20.0  # A multiple of the periods in which a member checks and reports its consumers.
 COLUMNS = ("CPU, µs", "at 10×", "ratio", "bytes read", "at 10×", "ratio")  # noqa: RUF001 - the sign is meant
@@ -25,16 +27,29 @@ def compare(small: Cost, large: Cost) -> list[str]:
     return [cell for few, many in pairs for cell in (f"{few:,.0f}", f"{many:,.0f}", ratio(many, few))]
 
 
-async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int) -> tuple[int, int]:
-    """Return the KiB of the running member with this backlog, and those at the peak of its restart."""
+class Memory(NamedTuple):
+    """A member's memory with a backlog, in KiB."""
+
+    at_rest: int
+    running_peak: int
+    restart_peak: int
+
+    @property
+    def is_within_bound(self) -> bool:
+        """Compare a restart with the member at rest. That is stricter than with its peak, which includes a login."""
+        return self.restart_peak <= max(RESTART_GROWTH_MAX * self.at_rest, self.at_rest + HASH_KIB)
+
+
+async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int, filling: asyncio.Lock) -> Memory:
     async with connect(meter.member) as broker:
-        await backlogs.fill(broker, "jobs", feature, jobs)
+        async with filling:  # A slower publisher would scatter the delays less.
+            await backlogs.fill(broker, "jobs", feature, jobs)
         await backlogs.wait_until_due(broker, "jobs", feature)
-    running_kib = read_figure(meter.member, "status", "VmRSS")
+    at_rest, running_peak = (read_figure(meter.member, "status", each) for each in ("VmRSS", "VmHWM"))
     meter.member.kill()
     await meter.cluster.restart(deadline_s=DEADLINE_S)
-    await meter.wait_until_disk_is_quiet()
-    return running_kib, read_figure(meter.member, "status", "VmHWM")
+    await meter.wait_until_quiet()
+    return Memory(at_rest, running_peak, read_figure(meter.member, "status", "VmHWM"))
 
 
 async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) -> list[Cost]:
@@ -58,19 +73,32 @@ async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) 
     return list(costs.values())
 
 
-async def compare_backlogs(names: list[str], jobs: int) -> bool:
-    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "running, MiB", "restart, MiB", "")
-    are_met = True
-    for name in names:
-        async with metered_member() as few, metered_member() as many:
-            running_kib, peak_kib = await fill_and_restart(many, backlogs.FEATURES[name], jobs)
-            await fill_and_restart(few, backlogs.FEATURES[name], jobs // 10)
-            small, large = await deliver_in_turns({jobs // 10: few, jobs: many}, backlogs.FEATURES[name])
-        is_met = large.is_flat_beside(small) and large.read_bytes <= backlogs.READ_BYTES_MAX
-        is_met &= peak_kib <= max(RESTART_GROWTH_MAX * running_kib, running_kib + HASH_KIB)
-        report.row(name, *compare(small, large), running_kib // 1024, peak_kib // 1024, "" if is_met else "MISSED")
-        are_met &= is_met
+async def compare_features(names: list[str], jobs: int) -> bool:
+    """Prepare these rows together, because that is mostly waiting for delays and scrubs. Then measure one at a time."""
+    are_met, filling, sizes = True, asyncio.Lock(), (jobs // 10, jobs)
+    async with AsyncExitStack() as stack:
+        rows = {name: {size: await stack.enter_async_context(metered_member()) for size in sizes} for name in names}
+        async with asyncio.TaskGroup() as tasks:
+            prepared = {
+                (name, size): tasks.create_task(fill_and_restart(meter, backlogs.FEATURES[name], size, filling))
+                for name, meters in rows.items()
+                for size, meter in meters.items()
+            }
+        for name, meters in rows.items():
+            small, large = await deliver_in_turns(meters, backlogs.FEATURES[name])
+            for meter in meters.values():  # Its compaction would run beside the next row.
+                meter.member.kill()
+            kib = prepared[name, jobs].result()
+            is_met = large.is_flat_beside(small) and large.read_bytes <= backlogs.READ_BYTES_MAX and kib.is_within_bound
+            report.row(name, *compare(small, large), *(each // 1024 for each in kib), "" if is_met else "MISSED")
+            are_met &= is_met
     return are_met
+
+
+async def compare_backlogs(names: list[str], jobs: int) -> bool:
+    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "MiB at rest", "running peak", "restart peak", "")
+    starts = range(0, len(names), ROWS_AT_ONCE)
+    return all([await compare_features(names[at : at + ROWS_AT_ONCE], jobs) for at in starts])
 
 
 async def deliver_beside(crowd: consumers.Crowd, counts: tuple[int, int]) -> tuple[list[Cost], list[float]]:
