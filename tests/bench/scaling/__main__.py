@@ -31,7 +31,6 @@ class Memory(NamedTuple):
     """A member's memory with a backlog, in KiB."""
 
     at_rest: int
-    running_peak: int
     restart_peak: int
 
     @property
@@ -45,11 +44,11 @@ async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int, f
         async with filling:  # A slower publisher would scatter the delays less.
             await backlogs.fill(broker, "jobs", feature, jobs)
         await backlogs.wait_until_due(broker, "jobs", feature)
-    at_rest, running_peak = (read_figure(meter.member, "status", each) for each in ("VmRSS", "VmHWM"))
+    at_rest = meter.resident_kib()
     meter.member.kill()
     await meter.cluster.restart(deadline_s=DEADLINE_S)
     await meter.wait_until_quiet()
-    return Memory(at_rest, running_peak, read_figure(meter.member, "status", "VmHWM"))
+    return Memory(at_rest, read_figure(meter.member, "status", "VmHWM"))
 
 
 async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) -> list[Cost]:
@@ -96,7 +95,7 @@ async def compare_features(names: list[str], jobs: int) -> bool:
 
 
 async def compare_backlogs(names: list[str], jobs: int) -> bool:
-    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "MiB at rest", "running peak", "restart peak", "")
+    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "at rest, MiB", "restart, MiB", "")
     starts = range(0, len(names), ROWS_AT_ONCE)
     return all([await compare_features(names[at : at + ROWS_AT_ONCE], jobs) for at in starts])
 

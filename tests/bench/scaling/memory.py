@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from sybline import limits
-from tests.bench.scaling.meter import DEADLINE_S, connect, read_figure
+from tests.bench.scaling.meter import DEADLINE_S, Meter, connect, read_figure
 from tests.support.absences import BEYOND_MARGIN_MB, SETTINGS, Absences, installs
 from tests.support.cluster import STEADY, Cluster
 from tests.support.memory_limit import memory_group, program_in
@@ -40,10 +40,11 @@ async def measure_peaks(letters: int) -> tuple[int, int, int]:
                 raise RuntimeError("this process may not create a cgroup with a memory limit")
             member.program = program_in(group, member.program, directory / f"limited-{member.id}")
         await cluster.start_and_wait()
+        meter = Meter(cluster, 3)
         await _add_dead_letters(cluster, letters)
-        absences, absent = Absences(cluster), cluster[3]
+        absences, absent = Absences(cluster), meter.member
         await absences.publish(kept_mb=1)
-        running_kib = read_figure(absent, "status", "VmRSS")
+        running_kib = meter.resident_kib()
         absent.kill()
         await absences.publish(kept_mb=0, acked_mb=BEYOND_MARGIN_MB)
         for number in (1, 2):  # They forget for whom they have retained their logs.

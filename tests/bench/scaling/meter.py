@@ -50,10 +50,15 @@ def connect(member: Member) -> sybline.Broker:
 
 
 class Meter:
-    """Measures the only member of a cluster."""
+    """Measures a member of a cluster that has just started."""
 
-    def __init__(self, cluster: Cluster, *, counts_calls: bool) -> None:
-        self.cluster, self.member, self.counts_calls = cluster, cluster[1], counts_calls
+    def __init__(self, cluster: Cluster, number: int = 1, *, counts_calls: bool = False) -> None:
+        self.cluster, self.member, self.counts_calls = cluster, cluster[number], counts_calls
+        self._code_kib = read_figure(self.member, "status", "RssFile")
+
+    def resident_kib(self) -> int:
+        """Return the member's memory with all the code that its start has mapped. The kernel may evict that later."""
+        return read_figure(self.member, "status", "RssAnon") + self._code_kib
 
     def cpu_s(self) -> float:
         assert self.member.process is not None
