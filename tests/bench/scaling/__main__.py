@@ -5,7 +5,6 @@ import asyncio
 import sys
 import time
 from contextlib import AsyncExitStack
-from typing import NamedTuple
 
 from sybline import limits
 from tests.bench.report import Report, ratio
@@ -13,7 +12,6 @@ from tests.bench.scaling import backlogs, consumers, memory
 from tests.bench.scaling.meter import DEADLINE_S, Cost, Meter, connect, metered_member, read_figure
 
 RESTART_GROWTH_MAX = 1.25
-HASH_KIB = 32 * 1024  # A start verifies the administrator's password. A running member needs as much for a login.
 TURNS = 10
 ROWS_AT_ONCE = 5  # Each takes about 1.5 GB of disk space.
 MESSAGES = 2_000  # Beside idle consumers.
@@ -27,28 +25,17 @@ def compare(small: Cost, large: Cost) -> list[str]:
     return [cell for few, many in pairs for cell in (f"{few:,.0f}", f"{many:,.0f}", ratio(many, few))]
 
 
-class Memory(NamedTuple):
-    """A member's memory with a backlog, in KiB."""
-
-    at_rest: int
-    restart_peak: int
-
-    @property
-    def is_within_bound(self) -> bool:
-        """Compare a restart with the member at rest. That is stricter than with its peak, which includes a login."""
-        return self.restart_peak <= max(RESTART_GROWTH_MAX * self.at_rest, self.at_rest + HASH_KIB)
-
-
-async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int, filling: asyncio.Lock) -> Memory:
+async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int, lock: asyncio.Lock) -> tuple[int, int]:
+    """Return the KiB of the running member with this backlog, and those at the peak of its restart."""
     async with connect(meter.member) as broker:
-        async with filling:  # A slower publisher would scatter the delays less.
+        async with lock:  # A slower publisher would scatter the delays less.
             await backlogs.fill(broker, "jobs", feature, jobs)
         await backlogs.wait_until_due(broker, "jobs", feature)
-    at_rest = meter.resident_kib()
+    running_kib = meter.resident_kib()
     meter.member.kill()
     await meter.cluster.restart(deadline_s=DEADLINE_S)
     await meter.wait_until_quiet()
-    return Memory(at_rest, read_figure(meter.member, "status", "VmHWM"))
+    return running_kib, read_figure(meter.member, "status", "VmHWM")
 
 
 async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) -> list[Cost]:
@@ -87,15 +74,16 @@ async def compare_features(names: list[str], jobs: int) -> bool:
             small, large = await deliver_in_turns(meters, backlogs.FEATURES[name])
             for meter in meters.values():  # Its compaction would run beside the next row.
                 meter.member.kill()
-            kib = prepared[name, jobs].result()
-            is_met = large.is_flat_beside(small) and large.read_bytes <= backlogs.READ_BYTES_MAX and kib.is_within_bound
-            report.row(name, *compare(small, large), *(each // 1024 for each in kib), "" if is_met else "MISSED")
+            running_kib, peak_kib = prepared[name, jobs].result()
+            is_met = large.is_flat_beside(small) and large.read_bytes <= backlogs.READ_BYTES_MAX
+            is_met &= peak_kib <= RESTART_GROWTH_MAX * running_kib
+            report.row(name, *compare(small, large), running_kib // 1024, peak_kib // 1024, "" if is_met else "MISSED")
             are_met &= is_met
     return are_met
 
 
 async def compare_backlogs(names: list[str], jobs: int) -> bool:
-    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "at rest, MiB", "restart, MiB", "")
+    report.table(f"{jobs // 10:,} and {jobs:,} jobs", *COLUMNS, "running, MiB", "restart, MiB", "")
     starts = range(0, len(names), ROWS_AT_ONCE)
     return all([await compare_features(names[at : at + ROWS_AT_ONCE], jobs) for at in starts])
 
