@@ -272,7 +272,7 @@ bench-neighbour: sync  ## the confirms of one virtual host while another one flo
 	$(BIN)/python -m tests.bench.neighbour
 
 .PHONY: bench-scaling
-bench-scaling: sync  ## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 90 minutes; ONLY="names", N=jobs
+bench-scaling: sync  ## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 45 minutes; ONLY="names", N=jobs
 	$(BIN)/python -m tests.bench.scaling $(if $(ONLY),--only $(ONLY)) $(if $(N),--jobs $(N))
 
 bench-survey: sync  ## the CPU time of compaction's survey with 1 to 1,000 streams; MILLIONS=n messages
