@@ -34,8 +34,7 @@ async def fill_and_restart(meter: Meter, feature: backlogs.Feature, jobs: int, l
     running_kib = meter.resident_kib()
     meter.member.kill()
     await meter.cluster.restart(deadline_s=DEADLINE_S)
-    await meter.wait_until_quiet()
-    return running_kib, read_figure(meter.member, "status", "VmHWM")
+    return running_kib, await meter.measure_start_peak_kib()
 
 
 async def deliver_in_turns(meters: dict[int, Meter], feature: backlogs.Feature) -> list[Cost]:

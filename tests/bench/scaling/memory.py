@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from sybline import limits
-from tests.bench.scaling.meter import DEADLINE_S, Meter, connect, read_figure
+from tests.bench.scaling.meter import DEADLINE_S, Meter, connect
 from tests.support.absences import BEYOND_MARGIN_MB, SETTINGS, Absences, installs
 from tests.support.cluster import STEADY, Cluster
 from tests.support.memory_limit import memory_group, program_in
@@ -50,9 +50,9 @@ async def measure_peaks(letters: int) -> tuple[int, int, int]:
         for number in (1, 2):  # They forget for whom they have retained their logs.
             cluster[number].kill()
         await cluster.restart(1, 2, deadline_s=DEADLINE_S)
-        restart_kib = max(read_figure(cluster[number], "status", "VmHWM") for number in (1, 2))
+        restart_kib = max([await Meter(cluster, number).measure_start_peak_kib() for number in (1, 2)])
         await absences.publish(kept_mb=0)
         absent.start()
         await absences.wait_caught_up(absent.id, DEADLINE_S)
         assert installs(absent), "the member has caught up without a snapshot"
-        return running_kib, restart_kib, read_figure(absent, "status", "VmHWM")
+        return running_kib, restart_kib, await meter.measure_start_peak_kib()

@@ -86,14 +86,14 @@ class Meter:
         await asyncio.sleep(seconds)
         return (self.cpu_s() - began_s) / seconds * 1e6
 
-    async def wait_until_quiet(self) -> None:
-        """Wait for the checkpoint, the audit, the scrub and the first survey that follow a start."""
+    async def measure_start_peak_kib(self) -> int:
+        """Wait for the password check, checkpoint, audit, scrub and survey that follow a start, and return the peak."""
         async with asyncio.timeout(DEADLINE_S):
             while True:
                 before = read_figure(self.member, "io", "rchar")
                 is_idle = await self.idle_us_per_s(2) < 40_000  # A survey takes a tenth of the time.
                 if is_idle and read_figure(self.member, "io", "rchar") - before < 100_000:
-                    return
+                    return read_figure(self.member, "status", "VmHWM")
 
 
 @asynccontextmanager
