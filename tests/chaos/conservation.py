@@ -85,7 +85,7 @@ async def run_conservation(directory: Path, plan: Plan, seed: int) -> Conservati
                     await run_rounds(Chaos(cluster, load, plan, rng), plan.faults(rng))
                     load.is_running = False
                     jumping.cancel()
-            except ExceptionGroup:
+            except ExceptionGroup:  # The members' logs explain most failures.
                 print(cluster.log_tails(), flush=True)
                 raise
             await asyncio.to_thread(load.close_amqp)

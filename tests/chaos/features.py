@@ -77,7 +77,7 @@ async def run_features(directory: Path, plan: Plan, seed: int) -> FeatureOutcome
                     problems = await _drain(publishing, load.temporary_queues)
                     for task in consumers:
                         task.cancel()
-            except ExceptionGroup:
+            except ExceptionGroup:  # The members' logs explain most failures.
                 print(cluster.log_tails(), flush=True)
                 raise
         if len(set((digests := await digests_of(cluster)).values())) > 1:
