@@ -26,6 +26,8 @@ async def run(api: Api, program: str, directory: Path) -> str:
     """Return what a program prints. It reaches the member by a name, so that it has to resolve one."""
     url = f"sybline://{ADMIN}@localhost:{api.server.port}"
     environment = {"PATH": os.environ["PATH"], "SYBLINE_URL": url, "SYB_PASSWORD": ADMIN_PASSWORD}
+    # From Python 3.12 on, a parent with threads warns about its fork, before or after the child has printed.
+    environment["PYTHONWARNINGS"] = "ignore:This process:DeprecationWarning"
     (directory / "program.py").write_text(program)
     process = await asyncio.create_subprocess_exec(
         sys.executable, "program.py", cwd=directory, env=environment, stdout=PIPE, stderr=STDOUT
@@ -157,7 +159,7 @@ async def test_forked_child_keeps_no_message_of_its_dead_parent_but_keeps_other_
 ) -> None:
     await broker.publish("q", b"x")
     try:
-        assert (await run(api, LEAVES_A_CHILD, tmp_path)).endswith("True\n")
+        assert await run(api, LEAVES_A_CHILD, tmp_path) == "True\n"
         await wait_for(lambda: api.log.machine.queue("q").ready, what="the message is requeued", deadline_s=20)
     finally:
         (tmp_path / "done").touch()
