@@ -339,6 +339,9 @@ CHECKPOINT_LOG_BYTES: Final = 256 * MIB  # A checkpoint is also written after th
 # A checkpoint is also written after this much apply time, because a restart replays the entries.
 CHECKPOINT_WORK_S: Final = 5.0
 CHECKPOINT_VERIFIED_BYTES: Final = 128 * MIB  # A checkpoint verifies about this much of the page files that it reuses.
+# A member with a checkpoint of this size verifies the administrator's password before it loads its state. That delays
+# the start by one hash, but the hash's 32 MiB do not add to the memory of the state.
+CHECKPOINT_LARGE_BYTES: Final = 2 * MIB
 CHECKPOINT_SLICE_BYTES: Final = 512 * KIB  # The bytes of a checkpoint that the event loop collects between two writes.
 # The entries retained before a checkpoint, so that a short absence needs no snapshot.
 LOG_MARGIN_ENTRIES: Final = 10_000

@@ -131,7 +131,7 @@ class MemberProcess:
             if self._amqp is not None:
                 self._amqp.bind()
                 undo.callback(self._amqp.stop_listening)
-            await self._member.start()
+            await self._member.start(before_large_state=self._administrator.compare_password_early)
             self._member.on_fenced(self._api.services.gate.consumers.drain_all)
             self._tasks.append(supervise(self._live.watch_file(), name="configuration file", die=end_process))
             if self._redis is not None:

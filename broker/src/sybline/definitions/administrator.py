@@ -13,7 +13,8 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.config.settings import AdminSection
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.commands import BootstrapAdmin
+from sybline.state_machine.accounts.accounts import Accounts
+from sybline.state_machine.commands import BootstrapAdmin, PasswordHash
 from sybline.state_machine.machine import StateMachine
 
 log = structlog.get_logger(__name__)
@@ -47,6 +48,7 @@ class FirstAdministrator:
         self._hasher = hasher
         self._cluster = cluster
         self._machine = machine
+        self._differs: dict[tuple[str, PasswordHash], bool] = {}  # The results of the two comparisons of a start.
 
     def read(self) -> tuple[str, str] | None:
         """Return the user name and password, or None if no password is configured.
@@ -82,6 +84,15 @@ class FirstAdministrator:
             return load_or_create_password_file(settings.password_file)
         return settings.password.get_secret_value() or DEVELOPMENT_PASSWORD
 
+    async def compare_password_early(self, accounts: Accounts) -> None:
+        """Compute the hash for `warn_if_password_differs` from a checkpoint's users, before the state fills memory.
+
+        This does not warn, because the log after the checkpoint may change the password.
+        """
+        known = await asyncio.to_thread(self.read)
+        if known is not None and (user := accounts.user(known[0])) is not None:
+            await self._password_differs(*known, user.password)
+
     async def warn_if_password_differs(self) -> None:
         """Warn if the configured password is not the current one. The setting applies only at bootstrap."""
         known = await asyncio.to_thread(self.read)
@@ -91,12 +102,20 @@ class FirstAdministrator:
         credential = self._machine().credential(username)
         if credential is None:
             log.warning("administrator_unknown", user=username, advice=_ADVICE)
-            return
-        try:
-            for spelling in (password, *self.earlier_passwords):
-                if await self._hasher.verify(spelling, credential.password, deadline_s=limits.CALL_DEADLINE_S_MAX):
-                    return
-        except SyblineError as error:
-            log.info("admin_password_not_compared", user=username, error=str(error))
-        else:
+        elif await self._password_differs(username, password, credential.password):
             log.warning("admin_password_not_in_force", user=username, advice=_ADVICE)
+
+    async def _password_differs(self, username: str, password: str, stored: PasswordHash) -> bool:
+        """Return True only if the password certainly differs from the stored one."""
+        if (password, stored) not in self._differs:
+            try:
+                self._differs[password, stored] = not await self._verify(password, stored)
+            except SyblineError as error:
+                log.info("admin_password_not_compared", user=username, error=str(error))
+        return self._differs.get((password, stored), False)
+
+    async def _verify(self, password: str, stored: PasswordHash) -> bool:
+        for spelling in (password, *self.earlier_passwords):
+            if await self._hasher.verify(spelling, stored, deadline_s=limits.CALL_DEADLINE_S_MAX):
+                return True
+        return False

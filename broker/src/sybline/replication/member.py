@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import math
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
@@ -16,7 +16,7 @@ from sybline.clock import Clock
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
 from sybline.replication.backup_source import open_backup_snapshot
-from sybline.replication.calls.machine_state import check_checkpoint_format, verify_checkpoint_loads
+from sybline.replication.calls.machine_state import check_checkpoint_format, read_accounts, verify_checkpoint_loads
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
@@ -32,6 +32,7 @@ from sybline.replication.interface import (
 from sybline.replication.pressure import ResourceAlarm, Watermarks
 from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.replication.resource_watch import ResourceUse
+from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
@@ -67,8 +68,10 @@ class Member(ReplicatedLog):
         self.counters = Counters()
 
     # --- start and stop ---
-    async def start(self) -> None:
+    async def start(self, before_large_state: Callable[[Accounts], Awaitable[None]] | None = None) -> None:
         """Verify the data directory, listen for peers, and take part in the cluster.
+
+        `before_large_state` gets the users of a large checkpoint before the rest is loaded, while memory is still free.
 
         Raises:
             CorruptData, DirectoryInUse: the data directory cannot be used.
@@ -80,6 +83,10 @@ class Member(ReplicatedLog):
         journal = await loop.run_in_executor(None, self._open_journal)
         with contextlib.ExitStack() as undo:
             undo.callback(journal.close)
+            is_large = journal.checkpoints.newest.total_bytes >= limits.CHECKPOINT_LARGE_BYTES
+            if is_large and before_large_state is not None and (saved := journal.load_checkpoint()) is not None:
+                with contextlib.closing(saved):
+                    await before_large_state(read_accounts(saved))
             engine = Engine(
                 self._settings,
                 journal,

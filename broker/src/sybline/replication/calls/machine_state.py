@@ -18,7 +18,8 @@ from sybline.replication.calls.codec import (
 from sybline.replication.counters import Counters
 from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
-from sybline.state_machine.checkpoints.checkpoint import UnreadableCheckpoint, check_readable
+from sybline.state_machine.accounts.accounts import Accounts
+from sybline.state_machine.checkpoints.checkpoint import UnreadableCheckpoint, check_readable, load_accounts
 from sybline.state_machine.checkpoints.pages import PageReader, ReadPage
 from sybline.state_machine.commands import ChangeBatch, RaiseVersion
 from sybline.state_machine.machine import StateMachine
@@ -48,6 +49,17 @@ def check_checkpoint_format(root: bytes) -> None:
     """
     with _stop_on_unknown_format():
         check_readable(root)
+
+
+def read_accounts(saved: SavedState) -> Accounts:
+    """Return the users and roles of a checkpoint, without loading the rest of the state.
+
+    Raises:
+        CorruptData: one of their pages is damaged.
+        FailStop: a later version of Sybline has written the state.
+    """
+    with _stop_on_unknown_format():
+        return load_accounts(saved.root, PageReader(saved.page, is_kept=False))
 
 
 def verify_checkpoint_loads(saved: SavedState) -> None:

@@ -155,6 +155,18 @@ def load_checkpoint(data: bytes, reader: PageReader) -> State:
         raise UnreadableCheckpoint(str(error)) from error
 
 
+def load_accounts(data: bytes, reader: PageReader) -> Accounts:
+    """Return only the users and roles of a checkpoint that has passed `check_readable`.
+
+    Raises:
+        UnreadableCheckpoint: this program cannot read it.
+    """
+    try:
+        return Accounts.load_pages(_decoder.decode(data).accounts, reader)
+    except msgspec.DecodeError as error:
+        raise UnreadableCheckpoint(str(error)) from error
+
+
 def check_readable(data: bytes) -> None:
     """Check the root of a checkpoint, to see whether this program can read it.
 
