@@ -7,10 +7,10 @@ from typing import Final
 
 import structlog
 
-from sybline import limits
 from sybline.auth.first_admin import load_or_create_password_file, read_password_file
 from sybline.auth.passwords import PasswordHasher
 from sybline.config.settings import AdminSection
+from sybline.definitions.password_comparer import PasswordComparer
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.accounts.accounts import Accounts
@@ -48,7 +48,7 @@ class FirstAdministrator:
         self._hasher = hasher
         self._cluster = cluster
         self._machine = machine
-        self._differs: dict[tuple[str, PasswordHash], bool] = {}  # The results of the two comparisons of a start.
+        self._comparer = PasswordComparer(hasher)
 
     def read(self) -> tuple[str, str] | None:
         """Return the user name and password, or None if no password is configured.
@@ -107,15 +107,8 @@ class FirstAdministrator:
 
     async def _password_differs(self, username: str, password: str, stored: PasswordHash) -> bool:
         """Return True only if the password certainly differs from the stored one."""
-        if (password, stored) not in self._differs:
-            try:
-                self._differs[password, stored] = not await self._verify(password, stored)
-            except SyblineError as error:
-                log.info("admin_password_not_compared", user=username, error=str(error))
-        return self._differs.get((password, stored), False)
-
-    async def _verify(self, password: str, stored: PasswordHash) -> bool:
-        for spelling in (password, *self.earlier_passwords):
-            if await self._hasher.verify(spelling, stored, deadline_s=limits.CALL_DEADLINE_S_MAX):
-                return True
-        return False
+        try:
+            return not await self._comparer.matches(username, stored, password, *self.earlier_passwords)
+        except SyblineError as error:
+            log.info("admin_password_not_compared", user=username, error=str(error))
+            return False

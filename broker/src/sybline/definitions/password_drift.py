@@ -9,14 +9,13 @@ from typing import Final
 
 import structlog
 
-from sybline import limits
 from sybline.auth.password_hash_text import read_password_hash
 from sybline.auth.passwords import PasswordHasher
 from sybline.definitions.file import read_password
 from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.password_comparer import PasswordComparer
 from sybline.definitions.startup import DefinitionsFile
 from sybline.errors import SyblineError
-from sybline.state_machine.commands import PasswordHash
 from sybline.state_machine.machine import StateMachine
 
 log = structlog.get_logger(__name__)
@@ -39,8 +38,7 @@ class PasswordDriftCheck:
         self._leads = leads
         self._machine = machine
         self._hasher = hasher
-        # By user: the last password and hash compared, and the result. A comparison takes as long as a login.
-        self._compared: dict[str, tuple[str, PasswordHash, bool]] = {}
+        self._comparer = PasswordComparer(hasher)
         self.differences: tuple[str, ...] = ()  # a sentence for each user, with the remedy
 
     async def follow(self) -> None:
@@ -92,8 +90,4 @@ class PasswordDriftCheck:
         credential = self._machine().credential(user)
         if credential is None:  # the user is not created yet, or an administrator has deleted it
             return True
-        before = self._compared.get(user)
-        if before is None or before[:2] != (password, credential.password):
-            is_same = await self._hasher.verify(password, credential.password, deadline_s=limits.CALL_DEADLINE_S_MAX)
-            before = self._compared[user] = password, credential.password, is_same
-        return before[2]
+        return await self._comparer.matches(user, credential.password, password)
