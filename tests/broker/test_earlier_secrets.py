@@ -18,22 +18,13 @@ from sybline.config import LoadedSettings, load_settings
 from sybline.config.keys import with_values
 from sybline.v1 import mq_pb2
 from tests.support.client import Client, logged_in
-from tests.support.ports import free_port
+from tests.support.environment import member_environment
 
 SECRET = "s3cret\n"
 
 
 def load(directory: Path, secrets: Mapping[str, str]) -> LoadedSettings:
-    environment = {
-        "RAFT_NODE_ID": "1",
-        "DATA_DIR": str(directory),
-        "LISTEN_HOST": "127.0.0.1",
-        "PROM_PORT": str(free_port()),
-        "SERVER_PORT": str(free_port()),
-        "RAFT_PORT": str(free_port()),
-        "SYBLINE_GRPC__DRAIN_S": "0",
-    }
-    return load_settings(None, {**environment, **secrets})
+    return load_settings(None, member_environment(directory, **secrets))
 
 
 def as_release_0_1_0(loaded: LoadedSettings) -> LoadedSettings:

@@ -13,24 +13,14 @@ from sybline import app, limits
 from sybline.config import load_settings
 from tests.support.certificates import IDENTITY, Authority, write_material
 from tests.support.client import logged_in
-from tests.support.ports import free_port
+from tests.support.environment import member_environment
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow
 
 
 def environment(directory: Path, **more: str) -> dict[str, str]:
-    return {
-        "RAFT_NODE_ID": "1",
-        "DATA_DIR": str(directory / "data"),
-        "LISTEN_HOST": "127.0.0.1",
-        "PROM_PORT": str(free_port()),
-        "SERVER_PORT": str(free_port()),
-        "RAFT_PORT": str(free_port()),
-        "SYBLINE_ADMIN_PASSWORD": "old",
-        "SYBLINE_GRPC__DRAIN_S": "0",
-        **more,
-    }
+    return member_environment(directory / "data", **{"SYBLINE_ADMIN_PASSWORD": "old", **more})
 
 
 async def run_until(

@@ -14,7 +14,7 @@ from sybline.config import load_settings
 from sybline.state_machine.machine import StateMachine
 from sybline.v1 import mq_pb2
 from tests.support.client import Client, logged_in
-from tests.support.ports import free_port
+from tests.support.environment import member_environment
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -23,15 +23,12 @@ WARNING = "admin_password_not_in_force"
 
 @asynccontextmanager
 async def running(directory: Path, password: str, **more: str) -> AsyncIterator[str]:
-    ports = {name: str(free_port()) for name in ("PROM_PORT", "SERVER_PORT", "RAFT_PORT")}
-    settings = {"RAFT_NODE_ID": "1", "DATA_DIR": str(directory), "LISTEN_HOST": "127.0.0.1", **ports, **more}
-    member = MemberProcess(
-        load_settings(None, {**settings, "SYBLINE_ADMIN_PASSWORD": password, "SYBLINE_GRPC__DRAIN_S": "0"})
-    )
+    settings = member_environment(directory, SYBLINE_ADMIN_PASSWORD=password, **more)
+    member = MemberProcess(load_settings(None, settings))
     await member.start()
     try:
         await member.become_ready()
-        yield f"127.0.0.1:{ports['SERVER_PORT']}"
+        yield f"127.0.0.1:{settings['SERVER_PORT']}"
     finally:
         await member.stop()
 
