@@ -39,7 +39,7 @@ def list_anchors(page: Path) -> set[str]:
 @pytest.mark.slow
 def test_links_into_the_manual_of_the_last_release_still_work() -> None:
     """Installed programs and alerts have such links. A moved section leaves `<a id>` and a link in its old page."""
-    released = releases.installed(releases.BY_STATE_VERSION[max(releases.BY_STATE_VERSION)]).source / "docs"
+    released = releases.installed(releases.LATEST).source / "docs"
     pages = [page.relative_to(released) for page in released.rglob("*.md")]
     lost = [
         f"{page}#{anchor}"

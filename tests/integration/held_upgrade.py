@@ -12,7 +12,7 @@ from tests.integration.test_repairs import bodies, connect, fill, flip, reaches
 from tests.support.checker import check
 from tests.support.cluster import Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.releases import SIXTH, THIS, installed
+from tests.support.releases import LATEST, LATEST_VERSION, THIS, installed
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]
@@ -35,8 +35,8 @@ async def test_upgrade_with_pinned_state_version_can_be_rolled_back_after_compac
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (file := tmp_path / "member.yaml").write_text("{}")
-    Path(f"{file}.optional").write_text("member: {max_state_version: 6}")
-    old = await asyncio.to_thread(installed, SIXTH)
+    Path(f"{file}.optional").write_text(f"member: {{max_state_version: {LATEST_VERSION}}}")
+    old = await asyncio.to_thread(installed, LATEST)
     cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}", "SYBLINE_CONFIG": str(file)})
     for member in cluster.members.values():
         member.program = old.program
@@ -51,8 +51,8 @@ async def test_upgrade_with_pinned_state_version_can_be_rolled_back_after_compac
         await compact(cluster)
         seen = await membership(cluster, 1)
         assert (seen.state_version, seen.state_version_held_back_because) == (
-            6,
-            "the setting member.max_state_version is 6",
+            LATEST_VERSION,
+            f"the setting member.max_state_version is {LATEST_VERSION}",
         )
         for member in cluster.members:
             await replace_program(cluster, member, old)

@@ -18,11 +18,11 @@ from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.first_release import unpack_member
 from tests.support.ports import free_port
-from tests.support.releases import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, Release, installed
+from tests.support.releases import FIRST, SECOND, THIRD, Release, installed, since
 from tests.support.waiting import wait_until
 
 PINNED: Final = ROOT / "tests" / "data" / "output_keys.json"
-RELEASES: Final = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)  # In the order of their state versions.
+RELEASES: Final = since(1)
 _PROBE: Final = Path(__file__).with_name("output_probe.py")
 _PROBE_S: Final = 600.0
 

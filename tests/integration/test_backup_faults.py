@@ -152,7 +152,7 @@ async def test_release_0_3_backups_restore_unless_they_contain_corrupt_data(
     succeeded(await old.verify(newest["id"]))
 
 
-@pytest.mark.parametrize("commit", [releases.FOURTH, releases.FIFTH, releases.SIXTH])
+@pytest.mark.parametrize("commit", releases.since(4))
 async def test_plain_and_encrypted_backups_from_earlier_releases_can_be_restored(
     own_cluster: MakeCluster, tmp_path: Path, commit: str
 ) -> None:

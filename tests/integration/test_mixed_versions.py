@@ -17,16 +17,13 @@ from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
 from tests.support.releases import (
-    FIFTH,
     FIRST,
-    FOURTH,
     SECOND,
-    SIXTH,
-    THIRD,
     THIS,
     Release,
     StoredState,
     installed,
+    since,
     stored_state,
 )
 from tests.support.streams import frame, publish_frame, routed_frame, stream
@@ -130,7 +127,7 @@ async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster
     await assert_rollback_fails(cluster, second)
 
 
-@pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5), (SIXTH, 6)])
+@pytest.mark.parametrize(("version", "commit"), list(enumerate(since(3), 3)))
 async def test_mixed_version_members_have_the_same_state_digest_with_all_delivery_features_in_use(
     own_cluster: Callable[..., Cluster], commit: str, version: int
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 from sybline.state_machine import versions
 from tests.integration.released_output import PINNED, RELEASES, probe_keys, wait_for_version
 from tests.support.cluster import Cluster
-from tests.support.releases import FIFTH, SIXTH, THIS, Release, installed
+from tests.support.releases import THIS, Release, installed, since
 
 pytestmark = pytest.mark.integration
 
@@ -31,7 +31,7 @@ async def test_output_keeps_all_keys_of_earlier_releases(own_cluster: Callable[.
     assert await find_missing(own_cluster(members=1, management=True), THIS) == {}
 
 
-@pytest.mark.parametrize("release", [FIFTH, SIXTH])
+@pytest.mark.parametrize("release", since(5))
 async def test_released_cli_keeps_its_output_keys_against_a_current_member(
     own_cluster: Callable[..., Cluster], release: str
 ) -> None:

@@ -21,7 +21,9 @@ THIRD = "d3358dd7"  # 0.3.0: version 3 of the state, and the first backup format
 FOURTH = "10476805"  # 0.4.0: version 4 of the state, and encrypted backups
 FIFTH = "da3cbe44"  # 0.5.0: version 5 of the state
 SIXTH = "93a1310a"  # 0.6.0: version 6 of the state, and mirrors
-BY_STATE_VERSION = dict(enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH), start=1))
+SEVENTH = "47d3482f"  # 0.7.0: version 7 of the state
+BY_STATE_VERSION = dict(enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH), start=1))
+LATEST_VERSION, LATEST = max(BY_STATE_VERSION.items())
 INSTALLED = ROOT / "build" / "releases"
 INSTALL_S = 120.0
 STATE_S = 120.0
@@ -51,6 +53,11 @@ class Release:
 
 
 THIS = Release(SYBLINE)
+
+
+def since(version: int) -> list[str]:
+    """Return the releases with this state version or a later one, oldest first."""
+    return [commit for at, commit in BY_STATE_VERSION.items() if at >= version]
 
 
 def installed(commit: str) -> Release:

@@ -23,7 +23,7 @@ from tests.support.checkpoints import restarted
 from tests.support.cluster import ROOT
 from tests.support.command_log import build_log
 from tests.support.released_logs import RANDOM, replay, run_in_release, write_log
-from tests.support.releases import BY_STATE_VERSION, FIFTH, FOURTH, SIXTH, THIRD, installed
+from tests.support.releases import installed, since
 from tests.support.replicas import Replicas, batch
 
 _WRITE_CHECKPOINT = """
@@ -82,7 +82,7 @@ def test_restarts_do_not_change_state_digests(seed: int, monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [THIRD, FOURTH, FIFTH, SIXTH])
+@pytest.mark.parametrize("commit", since(3))
 def test_checkpoint_of_an_earlier_release_has_the_same_digests_as_its_replayed_log(commit: str) -> None:
     release, program = installed(commit), RANDOM.format(seed=5, length=1_000)
     command = [release.python, "-c", program + _WRITE_CHECKPOINT]
@@ -93,7 +93,7 @@ def test_checkpoint_of_an_earlier_release_has_the_same_digests_as_its_replayed_l
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 4))
-@pytest.mark.parametrize("commit", [each for at, each in BY_STATE_VERSION.items() if at >= versions.INTEGRITY_CHECKS])
+@pytest.mark.parametrize("commit", since(versions.INTEGRITY_CHECKS))
 def test_release_computes_the_same_digests_of_the_same_log(commit: str, seed: int) -> None:
     """Otherwise the members would dispute their states during an upgrade, and send no snapshot."""
     program = RANDOM.format(seed=seed, length=1_000)

@@ -14,7 +14,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 7  # The newest version that this program knows.
+KNOWN: Final = 8  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
 # to this one and replays its log.
@@ -115,6 +115,8 @@ WITNESS_REPORTS: Final = 7  # A member that announces this version understands a
 TERM_STARTS: Final = 7  # The state identifies the first command of each recent term, for backups (ADR-0047).
 LASTING_TOTALS: Final = 7  # Message totals keep the counts of deleted queues, and count a publish once.
 FILE_ORIGINS: Final = 7  # New segments and cold files name the cluster's UID (ADR-0046).
+
+# --- release 0.8.0 ---
 
 
 def unsupported_version_message(version: int) -> str:
