@@ -109,10 +109,7 @@ imports: sync
 	$(BIN)/lint-imports
 
 proto: sync  ## regenerate the code of the wire contracts
-	$(BIN)/python -m grpc_tools.protoc -Iproto --python_out=broker/src --pyi_out=broker/src \
-	  --grpc_python_out=broker/src $$(find proto -name '*.proto')
-	$(BIN)/python -m grpc_tools.protoc -Ioperator/src --python_out=operator/src --pyi_out=operator/src \
-	  --grpc_python_out=operator/src operator/src/sybline_operator/scaler/keda.proto
+	$(BIN)/python proto/generate.py
 	$(BIN)/python -m tests.broker.test_contract
 
 PROTO_MADE := broker/src/sybline/v1 operator/src/sybline_operator/scaler/keda_pb2* tests/data/contract.txt
