@@ -1,11 +1,10 @@
 """The dependencies of the container images are pinned."""
 
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[1]
+from tests.support.repository import ROOT
 
 
 @pytest.mark.parametrize("image", ["broker", "operator"])

@@ -9,7 +9,7 @@ import pytest
 from docs.hooks.permission_table import list_rows
 from sybline.state_machine.permissions.actions import OPERATIONS, Action
 from tests.support import releases
-from tests.test_tidy import tracked
+from tests.support.repository import tracked
 
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 

@@ -2,25 +2,13 @@
 
 import ast
 import re
-import subprocess
 import symtable
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
-
-
-def tracked(*patterns: str) -> list[Path]:
-    listed = subprocess.run(
-        ["git", "ls-files", "--cached", "--others", "--exclude-standard", *patterns],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    return [ROOT / line for line in listed.stdout.splitlines() if (ROOT / line).exists()]
+from tests.support.repository import ROOT, tracked
 
 
 def own_modules() -> list[Path]:
@@ -41,6 +29,18 @@ def test_every_module_has_a_docstring() -> None:
         if tree.body and ast.get_docstring(tree) is None:
             silent.append(str(path.relative_to(ROOT)))
     assert silent == []
+
+
+def test_nothing_imports_a_test_module_and_only_benchmarks_import_benchmarks() -> None:
+    """Shared code belongs in tests/support/."""
+    found = [
+        f"{path.relative_to(ROOT)}: {line}"
+        for path in tracked("tests/*.py")
+        for line in re.findall(r"\n *((?:from|import) (?:tests\b|\.)(?:.*\([^)]*|.*))", path.read_text("utf-8"))
+        if re.search(r"\btest_", line)
+        or (re.search(r"tests(\.| import )bench\b", line) and not path.is_relative_to(ROOT / "tests/bench"))
+    ]
+    assert found == []
 
 
 def test_broker_class_names_are_unique() -> None:

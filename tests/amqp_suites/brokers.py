@@ -11,9 +11,9 @@ from typing import Protocol
 import pika
 from pika.exceptions import AMQPError
 
-from tests.bench.peers.installing import install_rabbitmq
-from tests.bench.peers.rabbitmq_nodes import RabbitMQNodes
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
+from tests.support.installing import install_rabbitmq
+from tests.support.rabbitmq_nodes import RabbitMQNodes
 from tests.support.waiting import HANG_S, wait_for
 
 BUILD = ROOT / "build/amqp-suites"

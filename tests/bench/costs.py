@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 from tests.bench.calls import RawCalls, Timed, closed_loop
 from tests.bench.echo import EchoServer
-from tests.bench.machine import cpu_s
 from tests.bench.sections import SUBMIT, Bench, submit_request
+from tests.support.processes import cpu_s
 
 
 async def costs(bench: Bench) -> None:

@@ -14,10 +14,11 @@ import sybline
 from tests.bench.calls import percentile
 from tests.bench.checkpoints import run_child
 from tests.bench.delay_costs import FRAME, Costs
-from tests.bench.machine import cpu_s, require_free
+from tests.bench.machine import require_free
 from tests.bench.own_cluster import OwnCluster, running_own_cluster
 from tests.bench.report import MIB, Report
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.processes import cpu_s
 from tests.support.waiting import WaitTimedOut, wait_for, wait_until, wall_clock_s
 
 MESSAGES = 1_000_000

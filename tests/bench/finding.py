@@ -13,12 +13,13 @@ from typing import Any, Final
 from celery import Celery
 
 from tests.amqp_suites.differential import frames
-from tests.bench.machine import cpu_s, resident_mib
+from tests.bench.machine import resident_mib
 from tests.bench.own_cluster import OwnCluster
 from tests.support.amqp import AmqpClient, Channel, body_frames, header_frame, method_frame
 from tests.support.client import Client, logged_in
 from tests.support.cluster import Cluster, Member
 from tests.support.filter_model import call_as
+from tests.support.processes import cpu_s
 from tests.support.waiting import HANG_S
 
 TASKS: Final = 1_000_000

@@ -17,13 +17,13 @@ import pika
 import sybline
 from sybline import limits
 from tests.amqp_suites import brokers
-from tests.bench.machine import cpu_s
 from tests.bench.peers.fleet import run_flow
-from tests.bench.peers.installing import build_go_programs
 from tests.bench.peers.scenarios import Setup, tell
 from tests.bench.peers.sybline import Sybline
 from tests.flow_control.bounds import needed_burst
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.installing import build_go_programs
+from tests.support.processes import cpu_s
 from tests.support.releases import SIXTH
 from tests.support.waiting import wait_until
 

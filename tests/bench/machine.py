@@ -92,11 +92,6 @@ def last_start(member: Member) -> str:
     return member.log_text().rpartition("--- start ")[2]
 
 
-def cpu_s(pid: int) -> float:
-    """Return the CPU seconds that a process has used."""
-    return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid returns on Linux
-
-
 def resident_mib(pid: int) -> float:
     """Return the resident memory of a process."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / MIB

@@ -9,11 +9,11 @@ from pathlib import Path
 from sybline.v1 import mq_pb2
 from tests.bench.calls import Metadata, RawCalls, Timed, closed_loop, percentile
 from tests.bench.echo import EchoServer, measure_fdatasync_s
-from tests.bench.machine import cpu_s
 from tests.bench.report import Report, Say
 from tests.support.client import Client, logged_in
 from tests.support.cluster import Cluster
 from tests.support.load import Load, LoadSettings, running_load
+from tests.support.processes import cpu_s
 
 SUBMIT = "/MQ.MQEndpoints/SubmitMessage"
 SUBMIT_BATCH = "/MQ.MQEndpoints/SubmitBatchedMessages"

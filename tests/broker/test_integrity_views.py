@@ -14,7 +14,7 @@ from sybline.v1 import admin_pb2 as admin
 from sybline_operator.cluster.broker_admin import _parse_membership
 from sybline_operator.planning.troubles import list_cluster_problems
 from sybline_operator.status import member_rows
-from tests.operator.planning.test_troubles import well
+from tests.support.observed_clusters import well
 
 DAMAGED = Integrity(damaged_files=2, repairs=3, scrub_age_s=7_200.0)
 

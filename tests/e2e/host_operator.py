@@ -16,8 +16,8 @@ from typing import Any
 
 from sybline_operator import crash_points
 from tests.e2e.kube import Failed
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 START_S = 60.0
 STOP_S = 40.0  # a reconcile under way ends by its own time-outs
 

@@ -7,7 +7,7 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import Names
 from tests.e2e.api_server import cluster
 from tests.e2e.kube import wait_for
-from tests.e2e.test_api_server import IMAGE, settled, told
+from tests.support.reconciling import IMAGE, settled, told
 
 pytestmark = pytest.mark.kubernetes
 

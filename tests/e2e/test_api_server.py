@@ -13,17 +13,11 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.manifests.network import CLOSED
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import GROUP, KIND, VERSION, Names
-from sybline_operator.reconcile import Context, reconcile
 from tests.e2e.api_server import NOWHERE, cluster
 from tests.e2e.kube import Json, run, wait_for
+from tests.support.reconciling import IMAGE, NOW, reconcile_once, settled, told
 
 pytestmark = pytest.mark.kubernetes
-IMAGE = "registry.invalid/sybline:none"
-NOW = "2026-01-01T00:00:00Z"
-
-
-def reconcile_once(api: KubernetesApi, names: Names, *, now: str = NOW) -> float | None:
-    return reconcile(Context(api, IMAGE, now=lambda: now), names.namespace, names.cluster)
 
 
 @pytest.mark.parametrize(
@@ -231,20 +225,6 @@ def test_deleted_admin_secret_is_reported_and_not_regenerated(api: KubernetesApi
     assert f"the Secret {names.admin_secret} is missing" in told(api, names)["SpecValid"]["message"]
 
 
-def settled(api: KubernetesApi, names: Names) -> None:
-    """Reconcile until nothing is written and every pod is reported as unschedulable."""
-
-    def is_quiet() -> bool:
-        before = api.writes
-        reconcile_once(api, names)
-        body = api.get(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
-        assert body is not None
-        rows = body["status"].get("members", [])
-        return api.writes == before and len(rows) == 3 and all(row["trouble"] for row in rows)
-
-    wait_for("a reconcile that writes nothing", is_quiet, deadline_s=60.0)
-
-
 def test_manual_changes_to_the_peer_and_client_services_are_reverted(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
@@ -368,13 +348,6 @@ def test_status_is_updated_while_the_spec_is_invalid(api: KubernetesApi, names: 
     settled(api, names)
     assert told(api, names)["SpecValid"]["status"] == "True"
     assert api.get(*workload) is not None
-
-
-def told(api: KubernetesApi, names: Names) -> dict[str, Json]:
-    """Return the conditions."""
-    body = api.get(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
-    assert body is not None
-    return {condition["type"]: condition for condition in body["status"]["conditions"]}
 
 
 def template(api: KubernetesApi, names: Names) -> Json:

@@ -20,11 +20,11 @@ from tests.examples.lossy_member import CONSUME, PUBLISH, lossy_member
 from tests.support import needs
 from tests.support.client import Client
 from tests.support.cluster import ADMIN_PASSWORD, Cluster
+from tests.support.repository import ROOT
 from tests.support.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 
-ROOT = Path(__file__).resolve().parents[2]
 BUILD_S = 1800.0  # a minute of work for Go, and the first time, packages are downloaded
 RUN_S = 600.0  # Maven takes a minute before it starts the program, on a busy machine
 MORE = 1_000  # orders that come while the program consumes

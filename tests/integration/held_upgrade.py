@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.test_mixed_versions import membership, replace_program
-from tests.integration.test_repairs import bodies, connect, fill, flip, reaches
 from tests.support.checker import check
 from tests.support.cluster import Cluster
 from tests.support.load import LIGHT, Load, running_load
 from tests.support.releases import LATEST, LATEST_VERSION, THIS, installed
+from tests.support.repairs import bodies, connect, fill, flip, reaches
+from tests.support.upgrades import membership, replace_program
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]

@@ -21,11 +21,11 @@ from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.filter_model import call_as
 from tests.support.releases import FIFTH, SECOND, installed
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.integration
 
-ROOT = Path(__file__).resolve().parents[2]
 READY_S = DONE_S = END_S = HANG_S
 TASKS = 60
 FURTHER_TASKS = """

@@ -12,11 +12,10 @@ import pytest
 from sybline.v1 import mq_pb2
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.integration
-
-ROOT = Path(__file__).resolve().parents[2]
 
 
 async def run(directory: Path, *arguments: str, password: str = ADMIN_PASSWORD) -> str:

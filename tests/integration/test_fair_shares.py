@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from sybline.v1 import streams_pb2 as pb
-from tests.integration.test_mixed_versions import wait_for_newest_version
 from tests.support.client import logged_in
 from tests.support.cluster import ROOT, Cluster
 from tests.support.releases import write_program
 from tests.support.streams import Stream, receive, stream
+from tests.support.upgrades import wait_for_newest_version
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.integration

@@ -9,10 +9,10 @@ import pytest
 from tests.chaos.fleet import FLEET_LOAD, SMALL_FLEET, running_fleet
 from tests.chaos.rounds import FLEET_QUICK
 from tests.chaos.run import judge, run_chaos
-from tests.integration.test_mixed_versions import replace_program, wait_for_newest_version
 from tests.support.cluster import Cluster
 from tests.support.load import Load, running_load
 from tests.support.releases import FIFTH, THIS, installed
+from tests.support.upgrades import replace_program, wait_for_newest_version
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
 SEED = 32

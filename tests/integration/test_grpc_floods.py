@@ -11,11 +11,11 @@ import pytest
 from sybline import limits
 from sybline.cli.commands.member_tables import format_status
 from sybline.v1 import admin_pb2, admin_pb2_grpc
-from tests.bench.machine import cpu_s
 from tests.support import raw_http2 as h2
 from tests.support.client import logged_in
 from tests.support.cluster import Cluster, Member, http_get
 from tests.support.engines import require_nghttp2
+from tests.support.processes import cpu_s
 from tests.support.raw_http2 import RawClient, raw_client
 from tests.support.waiting import HANG_S
 

@@ -7,14 +7,11 @@ import grpc
 import pytest
 
 import sybline
-from sybline.state_machine import versions
-from sybline.v1 import admin_pb2, admin_pb2_grpc
 from tests.chaos import feature_topology
 from tests.chaos.feature_load import FeatureLoad
-from tests.support.channels import open_channel
 from tests.support.checker import check
 from tests.support.client import Client
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.load import LIGHT, Load, running_load
 from tests.support.releases import (
     FIRST,
@@ -27,30 +24,13 @@ from tests.support.releases import (
     stored_state,
 )
 from tests.support.streams import frame, publish_frame, routed_frame, stream
+from tests.support.upgrades import membership, replace_program, wait_for_newest_version
 from tests.support.waiting import HANG_S, wait_for, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
 SEED = 18
 CLUSTER_ID = "sybline"
 START_STATUS, FAIL_STOP_STATUS = 1, 70
-
-
-async def membership(cluster: Cluster, member: int) -> admin_pb2.Membership:
-    """Return the leader's view of the members, asked of a member."""
-    async with Client(cluster[member].address) as client:
-        await client.login()
-        async with open_channel(cluster[member].address, CHANNEL_OPTIONS, None) as channel:
-            answer = await admin_pb2_grpc.AdminStub(channel).ListMembers(
-                admin_pb2.ListMembersRequest(), metadata=client.metadata, timeout=60
-            )
-    return answer.membership
-
-
-async def replace_program(cluster: Cluster, member: int, release: Release) -> None:
-    """Restart a member with another release, as an upgrade does: one at a time, and the next once this one serves."""
-    assert await asyncio.to_thread(cluster[member].stop) == 0
-    cluster[member].program = release.program
-    await cluster.restart(member)
 
 
 async def states(cluster: Cluster, releases: dict[int, Release]) -> dict[int, StoredState]:
@@ -196,14 +176,6 @@ async def test_delayed_publish_is_rejected_while_a_member_runs_release_0_2(
         response = await publish_frame(new, frame(1, b"", b"now"))
         assert [(each.sequence, each.text) for each in response.refusals] == [(1, "data must contain some information")]
         assert [body for _, body in await old.fetch("q")] == [b"now"]
-
-
-async def wait_for_newest_version(cluster: Cluster) -> None:
-    async def risen() -> bool:
-        seen = await membership(cluster, 2)
-        return seen.state_version == versions.KNOWN and not seen.state_version_held_back_because
-
-    await wait_until(risen, what="the version of the state rises")
 
 
 async def assert_rollback_fails(cluster: Cluster, earlier: Release) -> None:

@@ -15,10 +15,10 @@ from sybline.cli.main import main
 from sybline.state_machine import versions
 from tests.broker.rest.rest_site import request
 from tests.integration.released_output import wait_for_version
-from tests.integration.test_mixed_versions import replace_program
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.rabbitmq_exports import ONE_VHOST, WHOLE_BROKER
 from tests.support.releases import FOURTH, THIS, installed
+from tests.support.upgrades import replace_program
 from tests.support.waiting import HANG_S
 
 pytestmark = [

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.test_repairs import run
 from tests.support.backups import Store, succeeded
 from tests.support.cluster import Cluster
 from tests.support.moves import Side, move, numbered
+from tests.support.repairs import run
 
 pytestmark = pytest.mark.integration
 

@@ -13,12 +13,12 @@ from playwright.async_api import expect
 import sybline
 from sybline.auth.https import HttpsClient
 from tests.amqp_suites.programs import building
-from tests.bench.peers.brokers import listens
 from tests.support.browsers import chromium, open_page
 from tests.support.certificates import Authority, write_material
 from tests.support.cluster import ADMIN_PASSWORD, STEADY, SYBLINE, Cluster
 from tests.support.issuer import ALL_SCOPES
 from tests.support.ports import free_port
+from tests.support.processes import listens
 from tests.support.waiting import wait_for, wait_until
 
 

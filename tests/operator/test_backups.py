@@ -1,6 +1,5 @@
 """Backups and restores in whole reconciles, with Jobs whose outcome the test decides."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -21,53 +20,17 @@ from tests.operator.desired import NAMES, wanted
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_once, settle
 from tests.operator.planner_loop import settle as settle_world
 from tests.operator.world import World
+from tests.support.backup_jobs import BACKUP, JOBS, RESTORE, S3, begin_restore, end_job
 
-S3 = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
-BACKUP = {"s3": S3, "schedule": "@daily"}
-JOBS = "/apis/batch/v1/namespaces/shop/jobs"
-RESTORE = f"{JOBS}/orders-restore"
 SEED = f"{ROOT}/configmaps/orders-seed"
 REQUEST = "/apis/sybline.io/v1alpha1/namespaces/shop/syblinebackups/now"
 RESULT = {"id": "20260101T000000Z-9", "time": NOW, "bytes": 70, "uploaded_bytes": 7, "seconds": 1.5, "warning": ""}
-
-
-def end_job(kube: Kube, path: str, container: str, report: Json, at: str = NOW) -> None:
-    """End a Job, whose pod reports through its termination message. It fails if the report has an error."""
-    is_failed = "error" in report
-    job = kube.objects.setdefault(
-        path, {"metadata": {"name": path.rpartition("/")[2], "namespace": "shop", "uid": path}}
-    )
-    job["status"] = {
-        "conditions": [{"type": "Failed" if is_failed else "Complete", "status": "True", "lastTransitionTime": at}]
-    }
-    job.setdefault("spec", {"template": {"metadata": {"labels": {"app.kubernetes.io/component": container}}}})
-    state = {"terminated": {"exitCode": int(is_failed), "finishedAt": at, "message": json.dumps(report)}}
-    kube.objects[f"{ROOT}/pods/of-a-job"] = {
-        "metadata": {
-            "name": "of-a-job",
-            "uid": "p",
-            "creationTimestamp": at,
-            "ownerReferences": [{"uid": path, "kind": "Job"}],
-            "labels": NAMES.component_selector(container),
-        },
-        "spec": {},
-        "status": {
-            "phase": "Failed" if is_failed else "Succeeded",
-            "containerStatuses": [{"name": container, "state": state}],
-        },
-    }
 
 
 def add_request(kube: Kube, **more: Json) -> None:
     about = {"name": "now", "namespace": "shop", "uid": "r", "generation": 1, "resourceVersion": "1"}
     spec = {"cluster": {"name": "orders"}}
     kube.objects[REQUEST] = {"metadata": {**about, "creationTimestamp": NOW}, "spec": spec, **more}
-
-
-def begin_restore(kube: Kube) -> None:
-    kube.objects[CLUSTER]["spec"] = {"backup": BACKUP, "bootstrap": {"from": {}}}
-    settle(kube)
-    assert {CLAIM, RESTORE} <= kube.objects.keys()
 
 
 def test_backup_pods_are_allowed_by_the_network_policy_and_do_not_affect_member_pods() -> None:

@@ -2,15 +2,14 @@
 
 import json
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
 from charts import generate
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 CHARTS = ROOT / "charts"
 ALERTS = CHARTS / "sybline-operator/files/alerts.yaml"
 

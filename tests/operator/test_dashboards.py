@@ -22,8 +22,8 @@ from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.reads.state import GroupStats
 from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.telemetry.metrics import Metrics
-from tests.broker.telemetry.test_metrics import Machine, Member, queue
-from tests.operator.process.test_probes import told
+from tests.support.monitored import Machine, Member, queue
+from tests.support.operator_specs import operator_metrics
 
 ROOT: Final = Path(__file__).parents[2]
 ALERTS: Final = ROOT / "charts/sybline-operator/files/alerts.yaml"
@@ -78,7 +78,7 @@ def member_page() -> str:
 
 def operator_page() -> str:
     """Return the metrics of an operator that has taken a step and refused another, and has a cluster with backups."""
-    metrics = told()
+    metrics = operator_metrics()
     backup = {"lastSuccess": {"time": "2026-01-01T00:00:00Z", "bytes": 1}, "maxAgeSeconds": 1}
     metrics.clusters.update(("shop", "backed-up"), {"backup": backup})
     metrics.steps.labels("any").inc()

@@ -12,8 +12,8 @@ import yaml
 from sybline_operator.json_object import Json
 from sybline_operator.status import resource_conditions
 from tests.operator.kube import CLUSTER, NOW, Kube, reconcile_once
-from tests.operator.resource.test_topology_definitions import SCHEMAS
 from tests.support.needs import missing
+from tests.support.operator_specs import SCHEMAS
 
 PAGE = Path(__file__).parents[2] / "docs/operations/gitops.md"
 

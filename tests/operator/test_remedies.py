@@ -2,7 +2,6 @@
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
@@ -11,8 +10,8 @@ from sybline_operator.planning.remedies import AWAITED, NEXT_STEP
 from sybline_operator.planning.troubles import DegradedReason
 from sybline_operator.status import Condition, stalled_condition
 from sybline_operator.topology.resources import Reason
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 SECTION = (ROOT / "docs/operations/troubleshooting.md").read_text().partition("\n## Reasons in the status\n")[2]
 HEALTHY = [
     Condition("SpecValid", True, "Accepted"),

@@ -2,21 +2,18 @@
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
 
 from sybline import limits
-from sybline.config import Settings, load_settings
 from sybline_operator.json_object import Json
-from sybline_operator.manifests import network, workload
+from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import (
     CONFIG_KEY,
     OPTIONAL_CONFIG_KEY,
     config_map,
-    settings_file,
     settings_requiring_restart,
 )
 from sybline_operator.planning.decision import Goal, Plan
@@ -29,30 +26,9 @@ from sybline_operator.status import build_cluster_status
 from tests.operator import kube as api
 from tests.operator.desired import wanted
 from tests.operator.planner_loop import settle
-from tests.operator.planning.test_restarts import NOON, running, wish
-from tests.operator.resource.test_definition import SCHEMA
 from tests.operator.world import World
-
-ON = {"enabled": True}
-SHOP = {"podSelector": {"matchLabels": {"app": "shop"}}}
-
-
-def files(desired: Wanted) -> dict[str, str]:
-    data: dict[str, str] = config_map(desired, settings_file(desired, starting_with=None, present=""))["data"]
-    return data
-
-
-def objects(desired: Wanted) -> list[Any]:
-    builders = (workload.pod_template, network.client_service, network.peer_service, network.network_policy, files)
-    return [build(desired) for build in builders]
-
-
-def member_settings(desired: Wanted, directory: Path) -> Settings:
-    """Return what a member reads from the ConfigMap. Its Secrets are not mounted here."""
-    for name, text in files(desired).items():
-        (directory / name).write_text(text)
-    secrets = {"SYBLINE_PEER__SECRET": "secret", "SYBLINE_ADMIN__PASSWORD": "password"}
-    return load_settings(directory / CONFIG_KEY, secrets).settings
+from tests.support.observed_clusters import NOON, running, wish
+from tests.support.operator_specs import ON, SCHEMA, SHOP, files, member_settings, objects
 
 
 @pytest.mark.parametrize("spec", [{}, {"amqp": {}}, {"amqp": {"enabled": False, "virtualHost": "shop"}}])

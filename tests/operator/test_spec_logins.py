@@ -10,8 +10,8 @@ from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.restarts import Restarts
 from tests.operator.desired import wanted
-from tests.operator.planning.test_restarts import NOON, running, wish
-from tests.operator.test_spec_amqp import ON, objects
+from tests.support.observed_clusters import NOON, running, wish
+from tests.support.operator_specs import ON, objects
 
 OIDC = {"issuer": "https://login.example", "audience": "mq", "caSecretRef": {"name": "company"}}
 CLIENT_CA = {"clientCASecretRef": {"name": "clients"}}

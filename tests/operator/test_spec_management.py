@@ -10,8 +10,8 @@ from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.restarts import Restarts
 from tests.operator.desired import wanted
-from tests.operator.planning.test_restarts import NOON, running, wish
-from tests.operator.test_spec_amqp import ON, SHOP, files, member_settings, objects
+from tests.support.observed_clusters import NOON, running, wish
+from tests.support.operator_specs import ON, SHOP, files, member_settings, objects
 
 
 @pytest.mark.parametrize(("tls", "port", "protocol"), [({}, 15671, "tls"), ({"mode": "Disabled"}, 15672, "http")])

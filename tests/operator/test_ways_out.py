@@ -15,8 +15,8 @@ from sybline_operator.planning.decision import Goal
 from tests.operator import planner_loop
 from tests.operator.desired import wanted
 from tests.operator.kube import CLUSTER, NOW, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
-from tests.operator.test_backups import BACKUP, RESTORE, begin_restore, end_job
 from tests.operator.world import World
+from tests.support.backup_jobs import BACKUP, RESTORE, begin_restore, end_job
 
 pytestmark = pytest.mark.slow
 

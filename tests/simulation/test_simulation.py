@@ -10,9 +10,9 @@ import pytest
 from tests.simulation.configurations import CONFIGURATIONS
 from tests.simulation.schedules import SCHEDULES
 from tests.simulation.simulation import simulate
+from tests.support.repository import ROOT
 
 pytestmark = pytest.mark.simulation
-ROOT = Path(__file__).resolve().parents[2]
 SEEDS = (range(1), pytest.param(range(1, 14), marks=pytest.mark.slow))  # of each configuration
 DAMAGE_SEEDS_MAX = 4  # These runs go on until files were compacted and repaired, so they take longer.
 SHARE = 1 / 2  # of a configuration's time under faults: more runs find more than longer ones

@@ -5,7 +5,7 @@ from typing import Final
 import sybline
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.waiting import HANG_S
+from tests.support.waiting import HANG_S, wait_for
 
 WAIT_S: Final = HANG_S
 
@@ -34,3 +34,14 @@ async def dead_letter_through_an_exchange(broker: sybline.Broker, *, group: str 
         async with broker.consume(queue) as messages:
             for _ in range(count):
                 (await messages.receive()).reject()
+
+
+def age_rpcs(api: Api) -> None:
+    for end in api.server.services.long_calls._endings:
+        end()
+
+
+async def renew(api: Api, consumer: sybline.Consumer) -> None:
+    before = consumer.subscription._resumable
+    age_rpcs(api)
+    await wait_for(lambda: consumer.subscription._resumable not in (None, before), what="the next RPC")

@@ -23,8 +23,10 @@ from sybline.state_machine.commands import (
     BootstrapAdmin,
     Caller,
     CloseSession,
+    ConnectionInfo,
     CreateUser,
     DeclareQueue,
+    DeliveryOptions,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
@@ -303,3 +305,25 @@ def failures_of(reply: AnyReply) -> dict[int, Reason]:
     """Return the positions that could not be acked or nacked, with the reasons."""
     assert isinstance(reply, AckResult), reply
     return {failure.position + number: failure.reason for failure in reply.failed for number in range(failure.count)}
+
+
+PROCESS, OTHER_PROCESS = b"process1", b"process2"
+INFO = ConnectionInfo("amqp", "192.0.2.1:50412", "worker", 1)
+
+
+def id_of(name: str, process: bytes = PROCESS) -> bytes:
+    return name.encode().ljust(8, b".") + process
+
+
+def connect(replicas: Replicas, name: str, user: str = "root", process: bytes = PROCESS) -> Caller:
+    credential, consumer = replicas.machine.credential(user), id_of(name, process)
+    assert credential is not None
+    opened = replicas.apply(OpenSession(user, credential.epoch, consumer, consumer, FOR_EVER_MS, connection=INFO))
+    assert isinstance(opened, SessionOpened), opened
+    return Caller(user, consumer)
+
+
+def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
+    reply = replicas.apply(frame(replicas.root, (key, b"body"), delivery_options=(marks,)))
+    assert isinstance(reply, Enqueued)
+    return reply.index * limits.BATCH_MESSAGES_MAX

@@ -27,12 +27,12 @@ from tests.amqp_suites.brokers import ERLANG_FLAGS, GUEST, Broker, Sybline
 from tests.amqp_suites.migration.applications import APPLICATIONS, PASSWORD, PAUSE_S, Load
 from tests.amqp_suites.migration.hazards import HAZARDS
 from tests.amqp_suites.outcomes import FAILED, PASSED, SKIPPED, Outcomes, Selection
-from tests.bench.peers.installing import install_rabbitmq
-from tests.bench.peers.rabbitmq_nodes import RabbitMQNodes
 from tests.support.cluster import SYBLINE
+from tests.support.installing import install_rabbitmq
 from tests.support.moves import Side
 from tests.support.pages import session
 from tests.support.ports import free_port
+from tests.support.rabbitmq_nodes import RabbitMQNodes
 from tests.support.waiting import wait_for
 
 PAGE: Final = "docs/rabbitmq-migration.md"

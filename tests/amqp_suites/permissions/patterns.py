@@ -6,8 +6,8 @@ from pathlib import Path
 
 from sybline.state_machine.patterns.matcher import compile_pattern
 from tests.amqp_suites.brokers import ERLANG_FLAGS
-from tests.bench.peers.installing import install_rabbitmq
 from tests.support.expressions import odd_expression, random_expression, random_name
+from tests.support.installing import install_rabbitmq
 
 _TIMEOUT_S = 600
 _NAMES = 12

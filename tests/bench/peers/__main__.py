@@ -27,12 +27,13 @@ import uvloop
 
 from sybline.cli.arguments import integer_parser, seconds
 from tests.bench import machine
-from tests.bench.peers import fleet, installing, network_disk, page, plans, table
+from tests.bench.peers import fleet, network_disk, page, plans, table
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.scenarios import Scenario, Setup, tell
 from tests.bench.peers.sybline import Sybline
 from tests.bench.peers.table import Column, Row
 from tests.bench.report import Report
+from tests.support import installing
 from tests.support.cluster import ROOT
 
 SERIES_MAX = 100

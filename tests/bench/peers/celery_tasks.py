@@ -5,10 +5,10 @@ import sys
 import time
 from pathlib import Path
 
-from tests.bench.machine import cpu_s
-from tests.bench.peers.brokers import Broker, Processes
+from tests.bench.peers.brokers import Broker
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
+from tests.support.processes import Processes, cpu_s
 from tests.support.waiting import wait_for
 
 PRODUCERS, WORKERS = 3, 2

@@ -17,12 +17,13 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.bench.peers import counted_member, fleet, installing
+from tests.bench.peers import counted_member, fleet
 from tests.bench.peers.__main__ import commit, prepare_process, say
 from tests.bench.peers.paired import FLEET
 from tests.bench.peers.scenarios import Setup, tell
 from tests.bench.peers.sybline import Sybline
 from tests.bench.report import Report
+from tests.support import installing
 
 LOADS = {"sequential publishes": fleet.SEQUENTIAL, "fleet, prefetch 1": (*FLEET, "-prefetch=1")}
 RUN_S, WAIT_S = 10.0, 30.0

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
 from tests.bench.calls import closed_loop, percentile
-from tests.bench.machine import cpu_s
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.table import Row
+from tests.support.processes import cpu_s
 
 PACE = 500  # messages a second, for latency
 IDLE_CONSUMERS = 50

@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
-from tests.bench.machine import cpu_s, resident_mib
+from tests.bench.machine import resident_mib
 from tests.bench.peers.brokers import MEMBERS, Broker
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
+from tests.support.processes import cpu_s
 
 FLEET, COST, CONSUMERS = "Fleet", "Cost per message", "Many consumers"
 CAPACITY, CONNECTIONS = "Capacity", "Cost of connections"  # of docs/sizing.md; only Sybline has them

@@ -11,10 +11,11 @@ from nats.js import JetStreamContext
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StorageType
 
 from sybline.tls.files import TlsFiles
-from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Processes, Program, listens
-from tests.bench.peers.installing import NATS_SERVER
+from tests.bench.peers.brokers import MEMBERS, PREFETCH, Node, Program
 from tests.bench.peers.table import Kind
+from tests.support.installing import NATS_SERVER
 from tests.support.ports import free_port
+from tests.support.processes import Processes, listens
 from tests.support.waiting import wait_until
 
 START_S = 60.0

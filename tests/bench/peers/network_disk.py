@@ -9,10 +9,10 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
-from tests.bench.peers import installing
 from tests.bench.peers.fleet import FLEET, UNARY
 from tests.bench.peers.scenarios import LIGHT, Values
 from tests.bench.peers.table import Row
+from tests.support import installing
 
 PLAN, TABLE = "network-disk", "Network disk"
 DELAY_MS = 2

@@ -23,13 +23,14 @@ from typing import Any
 from sybline.cli.arguments import integer_parser, seconds
 from sybline.service.call import VHOST_KEY
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, vhosts_pb2, vhosts_pb2_grpc
-from tests.bench.peers import fleet, installing
+from tests.bench.peers import fleet
 from tests.bench.peers.__main__ import SERIES_MAX, commit, prepare_process, say
 from tests.bench.peers.brokers import PREFETCH, Broker
 from tests.bench.peers.plans import BULK_ROWS
 from tests.bench.peers.scenarios import IN_GO, Setup, tell
 from tests.bench.peers.sybline import Sybline, SyblineMembers
 from tests.bench.report import Report
+from tests.support import installing
 
 VHOST = "bench/other"
 OLD, DEFAULT, OTHER = SIDES = ("commit", "default vhost", "other vhost")

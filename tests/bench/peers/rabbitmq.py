@@ -8,9 +8,9 @@ from aio_pika.exceptions import AMQPError
 from sybline.tls.files import TlsFiles
 from tests.bench.peers.amqp_clients import AmqpClients
 from tests.bench.peers.brokers import MEMBERS, Node
-from tests.bench.peers.installing import RABBITMQ
-from tests.bench.peers.rabbitmq_nodes import RabbitMQNodes
 from tests.bench.peers.table import Kind
+from tests.support.installing import RABBITMQ
+from tests.support.rabbitmq_nodes import RabbitMQNodes
 from tests.support.waiting import wait_until
 
 START_S = 120.0

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.peers import __main__, installing, network_disk, page, paired, plans
+from tests.bench.peers import __main__, network_disk, page, paired, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures, flow_rows
 from tests.bench.peers.scenarios import LIGHT
 from tests.bench.peers.table import Column, Kind, Row, write
 from tests.bench.report import Report
+from tests.support import installing
 
 RATE, TIME = Row("publish", "/s"), Row("publish to receive", "ms")
 OURS = Column("Sybline", "ours")

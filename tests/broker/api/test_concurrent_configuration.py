@@ -10,9 +10,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, ConfigureQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply
-from tests.broker.api.test_queues_service import call_as
 from tests.support.api_server import Api
 from tests.support.client import Client
+from tests.support.filter_model import call_as
 from tests.support.refusals import refused
 
 pytestmark = pytest.mark.usefixtures("queue")

@@ -26,35 +26,14 @@ from sybline.service.context import CertificateInUse
 from sybline.state_machine import versions
 from sybline.state_machine.commands import UnassignRole
 from sybline.v1 import admin_pb2 as pb
-from sybline.v1 import admin_pb2_grpc
 from tests.broker.api.error_details import details_of
+from tests.support.admin_calls import NEW, NO_AUTH, REQUESTS, call_admin
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.memory_membership import JOINER, LAST_INDEX
 from tests.support.refusals import refused
 
-NO_AUTH = "no valid auth token provided"
 NO_LEADER = "cannot communicate with non-leader nodes"
-NEW = "host-9:1111"
-REQUESTS = {
-    "ListMembers": pb.ListMembersRequest(),
-    "AddMember": pb.AddMemberRequest(address=NEW, expected_version=4),
-    "IdentifyMember": pb.IdentifyMemberRequest(address=NEW),
-    "PromoteMember": pb.PromoteMemberRequest(id=JOINER, expected_version=4),
-    "DrainMember": pb.DrainMemberRequest(id=3),
-    "RemoveMember": pb.RemoveMemberRequest(id=3, expected_version=4),
-    "UpdateMember": pb.UpdateMemberRequest(id=3, address="host-3:2222", expected_version=4),
-    "TakeMessages": pb.TakeMessagesRequest(expected_version=4),
-    "TransferLeadership": pb.TransferLeadershipRequest(),
-    "MemberStatus": pb.MemberStatusRequest(),
-    "RecordBackup": pb.RecordBackupRequest(id="backup"),
-    "ListLostMessages": pb.ListLostMessagesRequest(),
-    "DiscardLostMessages": pb.DiscardLostMessagesRequest(fingerprint="0"),
-    "GetExpiry": pb.GetExpiryRequest(),
-    "ResumeExpiry": pb.ResumeExpiryRequest(),
-    "MayStop": pb.MayStopRequest(id=2),
-    "UpdateSettings": pb.UpdateSettingsRequest(values={"queues.lease_s": "5"}),
-}
 CHANGES = ("AddMember", "PromoteMember", "RemoveMember", "UpdateMember", "TakeMessages")
 Call = Callable[[str, Any], Any]
 
@@ -62,12 +41,7 @@ Call = Callable[[str, Any], Any]
 @pytest.fixture
 def call(client: Client) -> Call:
     """Call a method as the administrator."""
-    return lambda method, request: call_as(client, method, request)
-
-
-async def call_as(client: Client, method: str, request: Any) -> Any:
-    stub = admin_pb2_grpc.AdminStub(client.channel)
-    return await getattr(stub, method)(request, metadata=client.metadata, timeout=60)
+    return lambda method, request: call_admin(client, method, request)
 
 
 def reason_of(error: grpc.aio.AioRpcError) -> str:
@@ -86,7 +60,7 @@ def test_request_fixtures_cover_every_cluster_management_rpc() -> None:
 async def test_a_call_without_a_session_is_rejected(api: Api, method: str) -> None:
     async with Client(api.address) as unauthenticated:
         with refused("UNAUTHENTICATED", NO_AUTH):
-            await call_as(unauthenticated, method, REQUESTS[method])
+            await call_admin(unauthenticated, method, REQUESTS[method])
     assert api.log.changes == api.log.transfers == []
 
 
@@ -96,7 +70,7 @@ async def test_a_user_who_may_not_manage_the_cluster_is_denied_every_call(api: A
     async with api.client("ann") as ann:
         for method, request in REQUESTS.items():
             with refused("PERMISSION_DENIED", "ManageCluster") as info:
-                await call_as(ann, method, request)
+                await call_admin(ann, method, request)
             assert reason_of(info.value) == "FORBIDDEN"
     assert api.log.changes == api.log.transfers == []
 
@@ -104,7 +78,7 @@ async def test_a_user_who_may_not_manage_the_cluster_is_denied_every_call(api: A
 async def test_any_administrator_may_manage_the_cluster(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
-        assert (await call_as(ann, "MayStop", REQUESTS["MayStop"])).allowed
+        assert (await call_admin(ann, "MayStop", REQUESTS["MayStop"])).allowed
 
 
 async def test_permission_revoked_at_another_member_blocks_membership_changes(api: Api) -> None:
@@ -113,7 +87,7 @@ async def test_permission_revoked_at_another_member_blocks_membership_changes(ap
         api.log.commit_elsewhere(UnassignRole(api.admin, "ann", "ADMIN"))
         for method in (*CHANGES, "DrainMember", "TransferLeadership"):
             with refused("PERMISSION_DENIED"):
-                await call_as(ann, method, REQUESTS[method])
+                await call_admin(ann, method, REQUESTS[method])
     assert api.log.changes == api.log.transfers == []
 
 

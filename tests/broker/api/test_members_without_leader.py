@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.errors import NoLeader
 from sybline.v1 import admin_pb2 as pb
 from sybline.v1 import admin_pb2_grpc
-from tests.broker.api.test_members import NO_AUTH, REQUESTS, call_as
+from tests.support.admin_calls import NO_AUTH, REQUESTS, call_admin
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -86,20 +86,20 @@ async def test_basic_auth_with_the_configured_admin_password_does_not_reset_the_
 
 async def test_session_is_accepted_despite_an_authorization_header_from_a_proxy(api: Api, client: Client) -> None:
     client.metadata = (*client.metadata, *basic("proxy", "of its own"))
-    assert (await call_as(client, "ListMembers", REQUESTS["ListMembers"])).membership.members
+    assert (await call_admin(client, "ListMembers", REQUESTS["ListMembers"])).membership.members
 
 
 async def test_without_a_leader_basic_auth_can_list_members_and_the_safe_to_stop_check_returns_false(api: Api) -> None:
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
     async with Client(api.address) as nobody:
         nobody.metadata = basic(ADMIN, ADMIN_PASSWORD)
-        listed = await call_as(nobody, "ListMembers", pb.ListMembersRequest(own_view=True))
-        verdict = await call_as(nobody, "MayStop", REQUESTS["MayStop"])
+        listed = await call_admin(nobody, "ListMembers", pb.ListMembersRequest(own_view=True))
+        verdict = await call_admin(nobody, "MayStop", REQUESTS["MayStop"])
         nobody.metadata = basic(ADMIN, "wrong")
         with refused("UNAUTHENTICATED", "invalid login details"):
-            await call_as(nobody, "ListMembers", pb.ListMembersRequest(own_view=True))
+            await call_admin(nobody, "ListMembers", pb.ListMembersRequest(own_view=True))
         with refused("UNAUTHENTICATED", "invalid login details"):
-            await call_as(nobody, "MayStop", REQUESTS["MayStop"])
+            await call_admin(nobody, "MayStop", REQUESTS["MayStop"])
     assert [each.member.id for each in listed.membership.members] == [1, 2, 3]
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
 

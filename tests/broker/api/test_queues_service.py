@@ -8,9 +8,9 @@ import pytest
 from sybline.state_machine.commands import ChooseSettings
 from sybline.v1 import mq_pb2
 from sybline.v1 import queues_pb2 as pb
-from sybline.v1.queues_pb2_grpc import QueuesStub
 from tests.support.api_server import Api
 from tests.support.client import Client
+from tests.support.filter_model import call_as
 from tests.support.refusals import refused
 
 Call = Callable[..., Any]
@@ -20,11 +20,6 @@ Call = Callable[..., Any]
 def call(client: Client) -> Call:
     """Call a method as the administrator: `call("GetQueue", name="q")`."""
     return lambda method, **fields: call_as(client, method, **fields)
-
-
-async def call_as(client: Client, method: str, **fields: Any) -> Any:
-    request = getattr(pb, f"{method}Request")(**fields)
-    return await getattr(QueuesStub(client.channel), method)(request, metadata=client.metadata, timeout=60)
 
 
 async def fail_all(client: Client, queue: str) -> None:

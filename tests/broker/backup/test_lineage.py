@@ -8,8 +8,7 @@ from sybline.backup.repository import Repository
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo
 from sybline.storage.log.log_index import EntryId
 from sybline.v1 import backups_pb2 as pb
-from tests.broker.backup.test_pruning_evidence import MemoryStore
-from tests.broker.backup.test_retention import add
+from tests.support.backup_repositories import MemoryStore, add
 
 MANY_LATER = dict.fromkeys(range(100, 356), "later")
 

@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -15,43 +14,8 @@ from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import Manifest
 from sybline.backup.repository import Repository
 from sybline.backup.retention import Pruning
-from sybline.backup.store import BackupError, MissingObject, ObjectInfo, WriteFailed
-from tests.broker.backup.test_retention import UID, add, indexes, prune, repository
-
-__all__ = ["repository"]
-
-
-class MemoryStore:
-    """A store that counts its requests, and whose clock advances with each write."""
-
-    location = "memory"
-
-    def __init__(self) -> None:
-        self.objects: dict[str, tuple[bytes, float]] = {}
-        self.requests = Counter[str]()
-        self.now_s = 0.0
-        self.undeletable: tuple[str, ...] = ()  # prefixes
-
-    def put(self, key: str, data: bytes) -> None:
-        self.now_s += 0.001
-        self.objects[key] = data, self.now_s
-
-    def get(self, key: str, _bytes_max: int) -> bytes:
-        self.requests[key.partition("/")[0]] += 1
-        if key not in self.objects:
-            raise MissingObject(key)
-        return self.objects[key][0]
-
-    def delete(self, key: str) -> None:
-        if key.startswith(self.undeletable):
-            raise BackupError(f"cannot delete {key}")
-        self.objects.pop(key, None)
-
-    def list_objects(self, folder: str, prefix: str = "") -> dict[str, ObjectInfo]:
-        stem = f"{folder}/{prefix}"
-        found = {key: ObjectInfo(len(data), at) for key, (data, at) in self.objects.items() if key.startswith(stem)}
-        self.requests["listed"] += len(found)
-        return found
+from sybline.backup.store import BackupError, MissingObject, WriteFailed
+from tests.support.backup_repositories import UID, MemoryStore, add, indexes, prune
 
 
 def with_history(count: int) -> MemoryStore:

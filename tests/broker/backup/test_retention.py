@@ -8,58 +8,19 @@ from pathlib import Path
 import pytest
 
 from sybline.backup import successors
-from sybline.backup.deletion import PruneResult
 from sybline.backup.encryption import EncryptionKey, load_key
-from sybline.backup.expiry import RetentionPolicy
 from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import BackedUpFile, Manifest, decode_manifest, encode_manifest
 from sybline.backup.repository import Repository
-from sybline.backup.retention import Pruning
 from sybline.backup.store import BackupError, DirectoryStore, WriteFailed
 from sybline.cli.main import main
 from sybline.clock import SystemClock
-
-UID, OTHER_UID = "a" * 16, "b" * 16
-DAY_S = 86_400
-
-
-@pytest.fixture
-def repository(tmp_path: Path) -> Repository:
-    return Repository(DirectoryStore(tmp_path))
-
-
-def add(
-    repository: Repository,
-    index: int,
-    *contents: bytes,
-    uid: str = UID,
-    time_s: int = 0,
-    is_verified: bool = True,
-    is_current: bool = False,
-) -> Manifest:
-    """Store a backup. With `is_current`, it is as this release takes it, and otherwise as release 0.3.0 did."""
-    chunks = tuple((hashlib.sha256(each).hexdigest(), len(each)) for each in contents)
-    for (name, _), content in zip(chunks, contents, strict=True):
-        repository.write_chunk(uid, name, content)
-    files = (BackedUpFile("log-0000000001", chunks, "an id" if is_current else ""),)
-    manifest = Manifest((time_s or index) * 1000, "orders", uid, 1, index, 1, 3, (), files, is_checked=is_current)
-    repository.save(manifest)
-    if is_verified:
-        repository.status_markers(uid).add(manifest.id, "verified")
-    return manifest
+from tests.support.backup_repositories import DAY_S, OTHER_UID, UID, add, indexes, prune
 
 
 def written_earlier(repository: Repository, manifest: Manifest, by_s: float = 60) -> None:
     path = Path(repository.store.location, repository.find(manifest).key)
     os.utime(path, (0, path.stat().st_mtime - by_s))
-
-
-def prune(repository: Repository, keep: int | None = None, keep_for_days: int = 0) -> PruneResult:
-    return Pruning(repository, UID, print).run(RetentionPolicy(keep, keep_for_days * DAY_S * 1000 or None))
-
-
-def indexes(repository: Repository) -> list[int]:
-    return sorted(each.index for each in repository.backups())
 
 
 def test_pruning_spares_shared_chunks_backups_of_other_clusters_and_the_newest_backup_despite_clock_skew(

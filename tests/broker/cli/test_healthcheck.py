@@ -17,8 +17,8 @@ from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
 from tests.support.certificates import Authority, write_material
 from tests.support.ports import free_port
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).resolve().parents[3]
 HOST = "127.0.0.1"
 
 

@@ -25,11 +25,11 @@ from sybline.service import declarations
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, Overflow
 from sybline.v1 import mq_pb2, queues_pb2
-from tests.broker.console.test_app import ask, log_in
 from tests.broker.rest.rest_site import Site, serving_rest
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.console_requests import ask, log_in
 from tests.support.manual_clock import ManualClock
 from tests.support.python_client import connect
 

@@ -8,10 +8,9 @@ from sybline.delivery import consumer as delivery
 from sybline.delivery import consumers
 from sybline.errors import MembersTooOld
 from sybline.state_machine.commands import RenewAll
-from tests.broker.client.test_resuming import renew
 from tests.broker.login.login_site import serving_logins
 from tests.support.api_server import serving_api
-from tests.support.python_client import connect
+from tests.support.python_client import connect, renew
 from tests.support.tenants import put_policy
 from tests.support.waiting import wait_for
 

@@ -22,19 +22,8 @@ from tests.broker.client.relay import Relay
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.engines import ENGINE
-from tests.support.python_client import WAIT_S, connect, total
+from tests.support.python_client import WAIT_S, age_rpcs, connect, renew, total
 from tests.support.waiting import wait_for
-
-
-def age_rpcs(api: Api) -> None:
-    for end in api.server.services.long_calls._endings:
-        end()
-
-
-async def renew(api: Api, consumer: sybline.Consumer) -> None:
-    before = consumer.subscription._resumable
-    age_rpcs(api)
-    await wait_for(lambda: consumer.subscription._resumable not in (None, before), what="the next RPC")
 
 
 @asynccontextmanager

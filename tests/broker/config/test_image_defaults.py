@@ -14,8 +14,8 @@ from sybline.membership.configuration import static_configuration
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import RealFiles
 from sybline.storage.identity import ExpectedOwner
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).resolve().parents[3]
 ENOUGH = {"RAFT_NODE_ID": "1", "SYBLINE_ADMIN_PASSWORD": "password"}
 
 

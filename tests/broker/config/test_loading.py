@@ -11,12 +11,12 @@ from sybline.client.environment import URL_VARIABLE
 from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import NAMES
 from sybline.config.keys import KEYS, format_setting_value, value_of
+from tests.support.repository import ROOT
 
 ENOUGH = {"SYBLINE_MEMBER__BOOTSTRAP": "true", "RAFT_NODE_ID": "3", "SYBLINE_ADMIN_PASSWORD": "password"}
 WITH_PEERS = {**ENOUGH, "NODES": "1,2", "ADDRESSES": "one:1111,two", "CLUSTER_SECRET": "s"}
 BODY, MEMORY = "SYBLINE_LIMITS__BODY_BYTES_MAX", "SYBLINE_LIMITS__MEMORY_HIGH_MARK_BYTES"
 AMQP, AMQP_PORT = {"SYBLINE_AMQP__ENABLED": "true"}, "SYBLINE_LISTEN__AMQP_PORT"
-ROOT = Path(__file__).resolve().parents[3]
 
 
 def load(environment: Mapping[str, str]) -> LoadedSettings:

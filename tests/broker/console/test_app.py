@@ -1,11 +1,9 @@
 """The console's HTTP responses, tested without a browser."""
 
-import asyncio
 import json
 import re
 from collections.abc import AsyncIterator
-from http.cookies import Morsel, SimpleCookie
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 
@@ -13,10 +11,9 @@ from sybline.client.access import Access
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from tests.support.api_server import CLUSTER_ID, serving_api
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.cluster import ADMIN
+from tests.support.console_requests import LOGIN, ask, log_in
 from tests.support.manual_clock import ManualClock
-
-LOGIN = {"user": ADMIN, "password": ADMIN_PASSWORD}
 
 
 @pytest.fixture
@@ -150,53 +147,3 @@ async def test_malformed_or_unauthenticated_api_requests_get_a_json_error(
 @pytest.mark.parametrize("base", ["http://a:port/", "http://a/x;Domain=b/", "http://[/", "nothing"])
 async def test_a_malformed_base_url_is_rejected(app: Any, base: str) -> None:
     assert (await ask(app, "/api/login", LOGIN, **{"sybline-console": base})).status == 400
-
-
-class Response(NamedTuple):
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-async def log_in(app: Any, host: str, **sent: str) -> "Morsel[str]":
-    """Log in at an address, and return the cookie."""
-    status, headers, _ = await ask(app, "/api/login", LOGIN, host=host, **sent)
-    assert status == 200
-    [cookie] = SimpleCookie(headers["set-cookie"]).values()
-    return cookie
-
-
-async def ask(
-    app: Any, path: str, body: object, *, method: str = "POST", host: str = "console.example", **headers: str
-) -> Response:
-    """Send a request. A body that is not bytes is sent as JSON."""
-    sent: list[Any] = []
-
-    raw = body if isinstance(body, bytes) else json.dumps(body).encode()
-    came = [{"type": "http.request", "body": raw}]
-
-    async def receive() -> dict[str, Any]:
-        if not came:
-            await asyncio.Event().wait()  # the browser waits for the answer
-        return came.pop()
-
-    async def send(message: Any) -> None:
-        sent.append(message)
-
-    given = [
-        (name.encode(), value.encode())
-        for name, value in {"host": host, "content-length": str(len(raw)), **headers}.items()
-    ]
-    path, _, query = path.partition("?")
-    scope = {
-        "type": "http",
-        "method": method,
-        "path": path,
-        "raw_path": path.encode(),
-        "query_string": query.encode(),
-        "scheme": "http",
-        "headers": given,
-    }
-    await app(scope, receive, send)
-    received = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
-    return Response(sent[0]["status"], received, b"".join(each.get("body", b"") for each in sent[1:]))

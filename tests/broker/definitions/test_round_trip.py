@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
 from itertools import product
 from typing import Any
 
@@ -11,24 +10,19 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from sybline.auth.tokens import hash_token, new_consumer_id
 from sybline.cli.output import CommandResult, format_result
 from sybline.definitions.file import parse_text
-from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.service.errors import CallError
-from sybline.state_machine import versions
-from sybline.state_machine.commands import OpenSession
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.permissions.questions import AccessQuery
 from sybline.v1 import accounts_pb2 as accounts
-from sybline.v1 import admin_pb2, mq_pb2
+from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import Api
 from tests.support.cluster import ADMIN
-
-Step = tuple[str, Any]
+from tests.support.definitions import Step, cluster, log_in, outlive
 
 NAMES = ["no", "010", "a\u2028\u202e🔥"]
 QUEUES = [*NAMES, "no-dlq", "010-dlq"]
@@ -54,16 +48,6 @@ def step(method: str, request: Any, **fields: Any) -> st.SearchStrategy[list[Ste
 
 def some(*values: str, least: int = 0) -> st.SearchStrategy[list[str]]:
     return st.lists(st.sampled_from(values), min_size=least, max_size=2, unique=True)
-
-
-def outlive(name: str) -> list[Step]:
-    """Delete a queue while there is a message in its dead-letter queue."""
-    return [
-        ("Queues.BindQueue", pb.BindQueueRequest(name=f"{name}-dlq", routing_key="in")),
-        ("Messages.SubmitMessage", mq_pb2.MessageInfo(routingKey="in", data=b"x")),
-        ("Queues.UnbindQueue", pb.UnbindQueueRequest(name=f"{name}-dlq", routing_key="in")),
-        ("Queues.DeleteQueue", pb.DeleteQueueRequest(name=name)),
-    ]
 
 
 queue, key, user = map(st.sampled_from, (QUEUES, KEYS, USERS))
@@ -113,20 +97,6 @@ STEPS = st.one_of(
         values=st.dictionaries(st.sampled_from(["queues.bytes", "queues.deliveries", "queues.messages"]), st.just("7")),
     ),
 )
-
-
-def log_in(api: Api, name: str) -> InProcessClient:
-    client = InProcessClient(api.server.dispatch, source="test")
-    epoch = api.log.machine.credential(name).epoch
-    api.log.apply(OpenSession(name, epoch, hash_token(client.token), new_consumer_id(), 10**9))
-    return client
-
-
-@contextlib.asynccontextmanager
-async def cluster(version: int = versions.KNOWN) -> AsyncIterator[Api]:
-    async with serving_api(reflection=False, version=version) as api:
-        await api.add_user("mover", "ROOT")
-        yield api
 
 
 def describe(api: Api, *, orphans: set[str]) -> object:

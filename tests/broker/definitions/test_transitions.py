@@ -16,9 +16,8 @@ from sybline.definitions.rabbitmq.export import read_export
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import Tick
 from sybline.v1 import vhosts_pb2 as pb
-from tests.broker.definitions.test_round_trip import cluster, log_in
-from tests.broker.definitions.test_vhost_definitions import apply, read
 from tests.broker.management.management_site import serving_management
+from tests.support.definitions import apply, cluster, log_in, read
 from tests.support.transitions import (
     CONDITIONS,
     SEEDS,

@@ -9,13 +9,11 @@ import yaml
 from sybline import limits
 from sybline.cli.output import CommandResult, format_result
 from sybline.definitions.changes import diff_definitions
-from sybline.definitions.file import parse_text
 from sybline.definitions.in_process_client import InProcessClient
-from sybline.definitions.model import Definitions, InvalidDefinitions
-from sybline.definitions.planning import export_definitions, plan_changes
-from sybline.definitions.rules import check_rules
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.planning import export_definitions
 from sybline.v1 import exchanges_pb2, mq_pb2, queues_pb2, vhosts_pb2
-from tests.broker.definitions.test_round_trip import cluster, log_in, outlive
+from tests.support.definitions import apply, cluster, log_in, outlive, read
 from tests.support.rabbitmq_exports import EARLIER
 
 FILE = """
@@ -43,19 +41,6 @@ vhosts:
     operator_policies: {cap: {pattern: '', apply_to: queues, priority: -1, definition: {max-length: 99}}}
     users: {ann: {roles: [reader]}}
 """
-
-
-def read(text: str) -> Definitions:
-    wanted = parse_text("file", text.encode(), str.encode)
-    check_rules("file", wanted)
-    return wanted
-
-
-async def apply(client: InProcessClient, text: str, *, delete: bool = False) -> list[str]:
-    plan = await plan_changes(client.call, read(text), delete=delete)
-    for change in plan.calls:
-        await client.call(change.method, change.request, vhost=change.vhost)
-    return [change.text for change in plan.changes]
 
 
 async def get_queue(client: InProcessClient, name: str, vhost: str = "") -> Any:

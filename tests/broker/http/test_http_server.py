@@ -21,28 +21,13 @@ from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
 from tests.support.cluster import parse_metrics
 from tests.support.connections import dialled, dialled_often
+from tests.support.monitored import Health
 from tests.support.ports import free_port
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow
 
 HOST = "127.0.0.1"
-
-
-@dataclass
-class Health:
-    """A member's health, set by the test."""
-
-    why_not_live: str = ""
-    why_not_ready: str = ""
-
-    def live(self) -> str:
-        return self.why_not_live
-
-    def ready(self) -> str:
-        if self.why_not_ready == "raise":
-            raise RuntimeError("a bug")
-        return self.why_not_ready
 
 
 @dataclass

@@ -19,11 +19,11 @@ from sybline.config.login_settings import load_token_verifier
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
-from tests.broker.console.test_app import ask
 from tests.broker.login.login_site import OK, REJECTED, WORKER, Site, serving_logins
 from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ROOT
+from tests.support.console_requests import ask
 from tests.support.issuer import Issuer
 from tests.support.refusals import refused
 

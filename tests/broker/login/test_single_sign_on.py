@@ -11,8 +11,8 @@ from sybline.client.access import Access
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.console.single_sign_on import SignOnOptions
-from tests.broker.console.test_app import ask
 from tests.broker.login.login_site import Site
+from tests.support.console_requests import ask
 
 BASE = "http://console.example/"
 

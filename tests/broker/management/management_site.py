@@ -18,10 +18,10 @@ from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.replies import Done
 from sybline.telemetry.metrics import Metrics
-from tests.broker.http.test_http_server import Health
 from tests.broker.rest.rest_site import HOST, RestAnswer, request
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.monitored import Health
 
 
 @dataclass

@@ -15,9 +15,9 @@ from sybline.http.server import HttpServer
 from sybline.rest.app import RestApi
 from sybline.rest.errors import ERROR_HANDLERS
 from sybline.telemetry.metrics import Metrics
-from tests.broker.http.test_http_server import Health
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.monitored import Health
 
 HOST = "127.0.0.1"
 BODY_BYTES_MAX = 5 << 20  # raised

@@ -1,7 +1,6 @@
 """The metrics page: every name of wire contract §11, its labels, its values, its bounds."""
 
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
@@ -10,20 +9,13 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from sybline import limits, v1
-from sybline.membership.configuration import Configuration, MemberInfo, static_configuration
-from sybline.replication.counters import Counters, Observer, StorageUse
-from sybline.replication.interface import Membership, MemberView, PeerStatus, ReplicationStatus
-from sybline.replication.pressure import Resource, ResourceAlarm
-from sybline.replication.resource_watch import ResourceUse
-from sybline.state_machine.machine import StateMachine
+from sybline.replication.counters import Observer
+from sybline.replication.interface import PeerStatus
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.reads.state import QueueStats
-from sybline.state_machine.reads.vhost import VhostReads
 from sybline.telemetry.metrics import Metrics
 from tests.support.cluster import parse_metrics
 from tests.support.manual_clock import ManualClock
-
-NOW_MS = 1_700_000_000_000
+from tests.support.monitored import NOW_MS, STATUS, Machine, Member, queue
 
 NAMES_OF_THE_CONTRACT = """
 grpc_server_started_total grpc_server_handled_total grpc_server_msg_received_total grpc_server_msg_sent_total
@@ -40,110 +32,6 @@ sybline_log_fsync_seconds sybline_log_bytes sybline_log_live_bytes sybline_check
 sybline_apply_errors_total sybline_disk_free_bytes
 sybline_sessions sybline_consumers sybline_login_failures_total sybline_forwarded_total sybline_build_info
 """
-
-
-def queue(name: str, **values: object) -> QueueStats:
-    fields: dict[str, object] = {
-        "name": name,
-        "size": 10,
-        "retry_limit": 3,
-        "max_bytes": 0,
-        "dead_letters": "",
-        "source": "",
-        "keys": ("k",),
-        "ready": 0,
-        "leased": 0,
-        "delayed": 0,
-        "parked": 0,
-        "bytes": 0,
-        "consumers": 0,
-        "oldest_ms": None,
-        "counters": QueueCounters(),
-    }
-    return QueueStats(**{**fields, **values})
-
-
-class Machine:
-    """The state as metrics see it."""
-
-    def __init__(self, *queues: QueueStats, sessions: int = 0, deleted: int = 0) -> None:
-        self.deleted_messages = deleted
-        self._queues = queues
-        self._sessions = sessions
-
-    def queue_stats(self) -> Iterator[QueueStats]:
-        return iter(self._queues)
-
-    def vhost_names(self) -> dict[int, str]:
-        return {0: ""}
-
-    def vhost(self, number: int) -> VhostReads:
-        return StateMachine().vhost(number)
-
-    def take_deleted_queues(self) -> dict[int, QueueCounters]:
-        return {}
-
-    def exchange_count(self) -> int:
-        return 2
-
-    is_expiry_suspended = False
-
-    def binding_count(self) -> int:
-        return 5
-
-    def session_count(self) -> int:
-        return self._sessions
-
-
-STATUS = ReplicationStatus(
-    member=1,
-    role="leader",
-    term=7,
-    leader=1,
-    ready=True,
-    has_caught_up=True,
-    quorum_confirmed=True,
-    commit_index=91,
-    applied_index=90,
-    first_index=1,
-    last_index=95,
-    pending_proposals=4,
-    peers=(PeerStatus(2, 95, 0, 0.1, connected=True), PeerStatus(3, 80, 15, 2.0, connected=False)),
-)
-
-
-class Member:
-    """A member as metrics see it."""
-
-    resources = ResourceUse(5_000, 4_500, 3_500, 3_400, frozenset({"memory"}))
-    storage = StorageUse(3, 2, 1_500, 9, 700, 250, 1_000, 1, 4, 8_000, 6, 12.5)
-    log_bytes = 4_000
-    log_live_bytes = 3_000
-
-    def __init__(self, machine: Machine, status: ReplicationStatus = STATUS) -> None:
-        self.machine = machine
-        self.counters = Counters()
-        self._status = status
-        self.log_time_ms = NOW_MS
-
-    def now_ms(self) -> int:
-        return self.log_time_ms
-
-    def status(self) -> ReplicationStatus:
-        return self._status
-
-    def membership(self) -> Membership:
-        learner = MemberInfo(4, "d", "d:1", voter=False)
-        members = (*static_configuration((1, 2, 3)).members, learner)
-        configuration = Configuration(5, 1, members)
-        views = tuple(
-            MemberView(info, 0, 0, 0.0, True, 3, skew_ms)
-            for info, skew_ms in zip(members, (0, -1_500, None, None), strict=True)
-        )
-        return Membership(configuration, True, 1, 7, 1, False, 0.0, views)
-
-    def resource_alarm(self) -> ResourceAlarm | None:
-        return ResourceAlarm(1, Resource.MEMORY)
 
 
 @pytest.fixture

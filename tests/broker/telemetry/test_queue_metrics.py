@@ -9,7 +9,7 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.state import QueueStats
 from sybline.telemetry.queue_metrics import QueueMetrics
 from sybline.telemetry.vhost_metrics import render_vhost_metrics
-from tests.broker.telemetry.test_metrics import queue
+from tests.support.monitored import queue
 from tests.support.replicas import Replicas
 
 VHOSTS = {0: "", 1: "shop"}

@@ -10,9 +10,9 @@ import pytest
 
 import sybline
 import sybline.testing
+from tests.support.repository import ROOT
 from tests.support.waiting import wait_for
 
-ROOT = Path(__file__).resolve().parents[3]
 RUN_S = 240.0
 WAIT_S = 60.0
 

@@ -23,7 +23,6 @@ from sybline.rest.app import RestApi
 from sybline.rest.errors import ERROR_HANDLERS
 from sybline.telemetry.metrics import Metrics
 from sybline.tls.member_tls import MemberTls, MemberTlsConfig
-from tests.broker.http.test_http_server import Health
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import (
     IDENTITY,
@@ -39,6 +38,7 @@ from tests.support.channels import Trust
 from tests.support.client import Client
 from tests.support.cluster import parse_metrics
 from tests.support.connections import dialled_often
+from tests.support.monitored import Health
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow

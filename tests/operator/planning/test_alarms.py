@@ -9,8 +9,8 @@ from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.rolling import transfer_leadership
 from sybline_operator.planning.steps import HandOver
 from sybline_operator.status import member_rows
-from tests.operator.planning.test_troubles import well
 from tests.operator.world import NAMES, own_status
+from tests.support.observed_clusters import well
 
 
 def with_alarms(alarms: dict[int, str]) -> ObservedCluster:

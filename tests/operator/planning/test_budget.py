@@ -8,41 +8,10 @@ from sybline_operator.planning.losses import pdb_min_available
 from sybline_operator.planning.observation import (
     ObservedClaim,
     ObservedCluster,
-    ObservedMember,
-    ObservedMembership,
-    ObservedPod,
     ObservedStatefulSet,
 )
 from tests.operator.world import NAMES
-
-
-def members(
-    voters: int, *, learners: int = 0, down: int = 0, lagging: int = 0, committed: bool = True
-) -> ObservedCluster:
-    """A cluster whose last voters are down. The ones before them lag, although their pods are ready."""
-    rows, pods = [], []
-    for ordinal in range(voters + learners):
-        is_voter = ordinal < voters
-        is_down = voters - down <= ordinal < voters
-        lags = voters - down - lagging <= ordinal < voters - down
-        name = NAMES.pod(ordinal)
-        rows.append(
-            ObservedMember(
-                ordinal + 1,
-                name,
-                NAMES.peer_address(name),
-                is_voter,
-                ordinal == 0,
-                not is_down,
-                not is_down,
-                not (is_down or lags),
-                0,
-            )
-        )
-        pods.append(
-            ObservedPod(name, ordinal, name, "10.0.0.1", f"node{ordinal + 1}", not is_down, False, not is_down, "a")
-        )
-    return ObservedCluster(NAMES, None, tuple(pods), ObservedMembership(1, 77, committed, 1, tuple(rows)))
+from tests.support.observed_clusters import members
 
 
 def evictable(seen: ObservedCluster, needed: int) -> int:

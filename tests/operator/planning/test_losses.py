@@ -20,8 +20,8 @@ from sybline_operator.planning.steps import TakeMessages
 from sybline_operator.status import Condition, build_cluster_status
 from tests.operator.kube import CLUSTER, ROOT, Kube, reconcile_once, settle
 from tests.operator.planner_loop import run, strive
-from tests.operator.planning.test_budget import members
 from tests.operator.world import NAMES, World
+from tests.support.observed_clusters import members
 
 GOAL = Goal(3, "a")
 SERVICE = f"{ROOT}/services/orders"

@@ -12,12 +12,9 @@ from hypothesis import strategies as st
 
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
-from sybline_operator.manifests.configuration import settings_requiring_restart
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary, summarise_template
-from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
+from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary
 from sybline_operator.planning.restarts import (
     DAYS,
-    DesiredTemplate,
     PendingRestart,
     RestartCause,
     assess_restart,
@@ -26,9 +23,9 @@ from sybline_operator.planning.restarts import (
 )
 from sybline_operator.resource.restarts import Restarts, Window
 from sybline_operator.status import has_changed
-from tests.operator.desired import NAMES, wanted
+from tests.operator.desired import wanted
+from tests.support.observed_clusters import NOON, running, wish
 
-NOON = datetime(2026, 11, 25, 12, tzinfo=UTC)  # a Wednesday
 MINUTE = timedelta(minutes=1)
 
 
@@ -115,39 +112,6 @@ def test_empty_maintenance_window_list_has_no_current_or_next_window() -> None:
 
 
 # --- causes and changes ---
-
-
-def wish(wanted: Wanted) -> DesiredTemplate:
-    template = workload.pod_template(wanted)
-    return DesiredTemplate(
-        workload.template_hash(template), summarise_template(wanted, settings_requiring_restart(wanted))
-    )
-
-
-def running(*pods: Wanted, template: Wanted | None = None) -> ObservedCluster:
-    """Return three pods built from `pods`, repeating the last. The applied template defaults to the first."""
-    in_force = wish(template or pods[0])
-    made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
-    return ObservedCluster(
-        NAMES,
-        ObservedStatefulSet(3, {}, in_force.hash, "1Gi", made_of=in_force.made_of.annotation()),
-        tuple(
-            ObservedPod(
-                NAMES.pod(o),
-                o,
-                str(o),
-                "10.0.0.1",
-                "n",
-                True,
-                False,
-                True,
-                each.hash,
-                made_of=each.made_of.annotation(),
-            )
-            for o, each in enumerate(made)
-        ),
-        bootstrapped_uid=77,
-    )
 
 
 def pending(

@@ -10,7 +10,6 @@ from sybline_operator.cluster.observe import _client_addresses, _fetch_member_st
 from sybline_operator.names import Names
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import (
-    ObservedClaim,
     ObservedCluster,
     ObservedPod,
     ObservedStatefulSet,
@@ -21,8 +20,8 @@ from sybline_operator.planning.steps import SetReplicas
 from sybline_operator.planning.troubles import DegradedReason, list_cluster_problems
 from sybline_operator.reconcile import requeue_after_s
 from sybline_operator.status import Condition, build_cluster_status, member_rows
-from tests.operator.planning.test_budget import members
 from tests.operator.world import NAMES, own_status
+from tests.support.observed_clusters import members, well
 
 NOW = "2026-01-01T00:00:00Z"
 NO_ROOM = "0/3 nodes are available: 3 Insufficient cpu."
@@ -30,21 +29,6 @@ TIED = (
     "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 node(s) didn't match "
     "PersistentVolume's node affinity."
 )
-
-
-def well(voters: int = 3) -> ObservedCluster:
-    """Return a healthy cluster in which each member reports its status."""
-    seen = members(voters)
-    names = [NAMES.pod(ordinal) for ordinal in range(voters)]
-    return replace(
-        seen,
-        statuses={name: own_status(at + 1) for at, name in enumerate(names)},
-        claims={NAMES.claim_of(name): claim(name, f"claim-{name}") for name in names},
-    )
-
-
-def claim(name: str, uid: str) -> ObservedClaim:
-    return ObservedClaim(NAMES.claim_of(name), uid, 1, 1, True, node="node3")
 
 
 def test_terminating_pvc_of_a_single_member_is_reported_while_its_pod_still_runs() -> None:

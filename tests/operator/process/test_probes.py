@@ -7,9 +7,8 @@ import pytest
 
 from sybline_operator.metrics import Metrics
 from sybline_operator.process.probes import serve
+from tests.support.operator_specs import KEY, operator_metrics
 from tests.support.ports import free_port, has_ipv6
-
-KEY = ("here", "orders")
 
 
 async def fetch(port: int, path: str, *, host: str = "127.0.0.1") -> tuple[int, str]:
@@ -38,23 +37,8 @@ async def test_probes_listen_on_ipv4_and_ipv6_by_default() -> None:
             assert await fetch(port, "/livez", host=host) == (200, "ok\n")
 
 
-def told() -> Metrics:
-    metrics = Metrics()
-    metrics.clusters.ages_s = lambda: {KEY: 3.0}
-    metrics.clusters.update(
-        KEY,
-        {
-            "conditions": [{"type": "Available", "status": "True"}, {"type": "Degraded", "status": "False"}],
-            "tls": {"notAfter": "2026-01-01T00:00:00Z", "caNotAfter": None},
-        },
-    )
-    metrics.count_request("get", 200)
-    metrics.count_request("get", 0)
-    return metrics
-
-
 def test_condition_and_certificate_metrics_exist_until_the_cluster_is_deleted() -> None:
-    metrics = told()
+    metrics = operator_metrics()
     text = metrics.render().decode()
     where = 'cluster="orders"'
     assert re.search(rf'cluster_condition{{{where},condition="Available",.*}} 1\.0', text)

@@ -9,19 +9,12 @@ import yaml
 
 from sybline_operator import limits
 from sybline_operator.json_object import Json
-from sybline_operator.names import KIND
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import ObservedCluster
-from sybline_operator.resource.definitions import build_crds
 from sybline_operator.status import build_cluster_status
 from tests.operator.desired import NAMES
+from tests.support.operator_specs import SCHEMA, SCHEMAS, VERSION
 from tests.support.releases import FIFTH, FOURTH, THIRD, installed
-
-VERSION = build_crds()[KIND]["spec"]["versions"][0]
-SCHEMA: Json = VERSION["schema"]["openAPIV3Schema"]
-SCHEMAS: dict[str, Json] = {
-    kind: crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"] for kind, crd in build_crds().items()
-}
 
 
 def fields(schema: Json, path: str = "") -> Iterator[tuple[str, Json]]:

@@ -9,7 +9,7 @@ from sybline.util.durations import parse_duration_ms
 from sybline_operator.resource.topology import QUEUE_KIND, QUEUE_OPTIONS, USER_KIND
 from sybline_operator.topology.resources import Reason
 from sybline_operator.topology.users import ACTIONS
-from tests.operator.resource.test_definition import SCHEMAS
+from tests.support.operator_specs import SCHEMAS
 
 QUEUE, USER = (SCHEMAS[kind]["properties"]["spec"]["properties"] for kind in (QUEUE_KIND, USER_KIND))
 

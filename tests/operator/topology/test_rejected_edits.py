@@ -15,9 +15,8 @@ from sybline_operator.topology.resources import KINDS
 from tests.operator.golden_objects import specs
 from tests.operator.kube import CLUSTER as CLUSTER_PATH
 from tests.operator.kube import Kube, reconcile_once, settle
-from tests.operator.resource.test_definition import SCHEMAS
-from tests.operator.topology.test_routing import WHOLE, bindings
 from tests.operator.topology_world import CLUSTER, KEY, World
+from tests.support.operator_specs import SCHEMAS, WHOLE, bindings
 
 LONG = "é" * 200  # The schema counts characters, and the broker bytes.
 ENDS = {"source": "shop.events", "destination": "shop.orders", "destinationType": "queue"}

@@ -8,18 +8,14 @@ import pytest
 from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 from sybline.v1 import exchanges_pb2 as pb
 from tests.operator.topology_world import World
+from tests.support.operator_specs import WHOLE, bindings
 
 EVENTS, ORDERS = "shop.events", "shop.orders"
-WHOLE = [{"namespace": "shop", "prefix": ""}]
 
 
 async def exchange(world: World) -> pb.Exchange | None:
     listed = await world.call("Exchanges.ListExchanges", pb.ListExchangesRequest(prefix=EVENTS))
     return next(iter(listed.exchanges), None)
-
-
-async def bindings(world: World) -> list[pb.Binding]:
-    return list((await world.call("Exchanges.ListBindings", pb.ListBindingsRequest())).bindings)
 
 
 async def policies(world: World) -> list[str]:

@@ -7,8 +7,8 @@ from sybline.state_machine.commands import AssignRole, DeleteUser, SetUserTags
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import vhosts_pb2
 from sybline_operator.topology.brokers import Brokers
-from tests.operator.topology.test_routing import WHOLE
 from tests.operator.topology_world import CLUSTER, KEY, World
+from tests.support.operator_specs import WHOLE
 
 pytestmark = pytest.mark.slow
 

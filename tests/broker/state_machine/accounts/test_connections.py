@@ -10,7 +10,6 @@ from sybline.state_machine.commands import (
     AnyCommand,
     Caller,
     CloseSession,
-    ConnectionInfo,
     DeclareQueue,
     DeleteQueue,
     DeleteUser,
@@ -25,29 +24,26 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.leases import subscriptions
-from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, SessionOpened
-from tests.support.replicas import FOR_EVER_MS, LEASE_MS, PASSWORD, Replicas, positions_of, reason_of
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from tests.support.replicas import (
+    INFO,
+    LEASE_MS,
+    OTHER_PROCESS,
+    PASSWORD,
+    PROCESS,
+    Replicas,
+    connect,
+    id_of,
+    positions_of,
+    reason_of,
+)
 
-PROCESS, OTHER_PROCESS = b"process1", b"process2"
-INFO = ConnectionInfo("amqp", "192.0.2.1:50412", "worker", 1)
 LOCKED = Rejected(Reason.QUEUE_LOCKED, "q")
 
 
 @pytest.fixture
 def replicas() -> Replicas:
     return Replicas()
-
-
-def id_of(name: str, process: bytes = PROCESS) -> bytes:
-    return name.encode().ljust(8, b".") + process
-
-
-def connect(replicas: Replicas, name: str, user: str = "root", process: bytes = PROCESS) -> Caller:
-    credential, consumer = replicas.machine.credential(user), id_of(name, process)
-    assert credential is not None
-    opened = replicas.apply(OpenSession(user, credential.epoch, consumer, consumer, FOR_EVER_MS, connection=INFO))
-    assert isinstance(opened, SessionOpened), opened
-    return Caller(user, consumer)
 
 
 def declare(replicas: Replicas, caller: Caller, name: str = "q", **features: Any) -> AnyReply:

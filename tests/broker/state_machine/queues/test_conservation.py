@@ -10,9 +10,8 @@ from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Done, Moved, Reason
 from sybline.state_machine.versions import required_state_version
-from tests.broker.state_machine.queues.test_delivery_regressions import publish
 from tests.support.plain_log import PlainLog
-from tests.support.replicas import Replicas, reason_of
+from tests.support.replicas import Replicas, publish, reason_of
 
 pytestmark = pytest.mark.slow
 

@@ -22,8 +22,7 @@ from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import requeuing
 from sybline.state_machine.queues.structures import moves
 from sybline.state_machine.replies import Done, Enqueued, Reason
-from tests.broker.state_machine.accounts.test_connections import connect
-from tests.support.replicas import Replicas, positions_of, ranges_of
+from tests.support.replicas import Replicas, connect, positions_of, ranges_of
 
 
 @pytest.fixture

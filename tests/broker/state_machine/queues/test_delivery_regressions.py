@@ -6,20 +6,14 @@ from sybline import limits
 from sybline.state_machine.commands import CloseSession, ConfigureQueue, DeclareQueue, DeliveryOptions, Purge, Subscribe
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.deletion import RETIRED_PER_ENTRY_MAX
-from sybline.state_machine.replies import Done, Enqueued, Moved
+from sybline.state_machine.replies import Done, Moved
 from tests.support import heavy_loads
 from tests.support.plain_log import PlainLog
-from tests.support.replicas import Replicas, check_live_bodies, frame, ranges_of
+from tests.support.replicas import Replicas, check_live_bodies, publish, ranges_of
 
 
 def declare(replicas: Replicas, name: str, size: int, features: QueueFeatures) -> None:
     assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, features=features)) == Done()
-
-
-def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
-    reply = replicas.apply(frame(replicas.root, (key, b"body"), delivery_options=(marks,)))
-    assert isinstance(reply, Enqueued)
-    return reply.index * limits.BATCH_MESSAGES_MAX
 
 
 def test_dead_letter_dropped_by_its_full_target_queue_leaves_no_reference_to_its_body() -> None:

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from sybline.tls.files import TlsFiles
-from tests.bench.peers.brokers import Processes, listens
 from tests.support.ports import free_port
+from tests.support.processes import Processes, listens
 
 CONFIGURATION = """
 listeners.tcp.1 = 127.0.0.1:{port}

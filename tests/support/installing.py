@@ -7,12 +7,13 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
+from tests.support.repository import ROOT
+
 INSTALLED = (ROOT / "build" / "peers").resolve()  # several trees can share it through a link
 BUILT = ROOT / "build" / "bench"  # what depends on this tree
 NATS_SERVER = "2.15.3"
 RABBITMQ, ERLANG = "4.2.5", "27"
-GO_PROGRAM = Path(__file__).parent / "go"
+GO_PROGRAM = ROOT / "tests/bench/peers/go"
 GO_MODULE = "sybline/bench/peers"
 GO_PACKAGES = {"mq": "sybline", "streams": "sybline", "accounts": "admin", "queues": "admin"}  # by .proto file
 PROTOCOL = ROOT / "proto"
