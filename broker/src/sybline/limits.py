@@ -87,7 +87,8 @@ COUNTED_VALUES_MAX: Final = 10_000  # The most distinct values of a field in one
 COUNTED_VALUES_BYTES_MAX: Final = 512 * KIB  # The size of those values.
 COUNTED_VALUE_BYTES_MAX: Final = 1 * KIB  # The longest value that is counted, and the longest job name or id.
 NACK_ERROR_BYTES_MAX: Final = 512  # The error text of a nack or reject is cut to this size.
-QUEUE_ERRORS_BYTES_MAX: Final = 16 * MIB  # The memory for the distinct error texts of one queue.
+ALL_ERRORS_BYTES_MAX: Final = 16 * MIB  # The memory for the error texts of all queues (N-10).
+QUEUE_ERRORS_BYTES_MAX: Final = 16 * MIB  # At state version 7, each queue has this limit instead.
 
 # --- Names (Z-2, wire §8) ---
 QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name, exchange name or routing key.

@@ -91,23 +91,15 @@ async def test_exception_of_a_block_or_a_handler_is_sent_unless_that_is_turned_o
     assert errors(api, "q-dlq") == [expected] * 4
 
 
-async def test_queue_with_too_many_different_errors_keeps_their_types_and_frees_room_with_its_messages(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "QUEUE_ERRORS_BYTES_MAX", 3_600)  # Five whole texts, and one type.
-    whole = [f"KeyError: {number:0>450}" for number in range(7)]
-    async with connect(api) as broker, api.client() as client:
+async def test_members_keep_the_budget_at_state_version_7(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALL_ERRORS_BYTES_MAX", 1)
+    async with serving_api(version=7) as api, connect(api) as broker:
         await broker.create_queue("q")
-        await broker.publish_many("q", [b"job"] * 9)
-        async with broker.consume("q", prefetch=9) as consumer:
-            for message, error in zip(await receive(consumer, 9), (*whole, "OSError: 1", whole[0]), strict=True):
+        await broker.publish_many("q", [b"job"] * 3)
+        async with broker.consume("q", prefetch=3) as consumer:
+            for message, error in zip(await receive(consumer, 3), ("first", "second", ""), strict=True):
                 await message.nack(error=error, delay=60)
-        assert errors(api) == [*whole[:5], "KeyError: …", "KeyError: …", NOT_KEPT, whole[0]]
-        await call_as(client, "PurgeMatching", name="q", filter={"error": whole[1]})
-        await broker.publish("q", b"job")
-        async with broker.consume("q") as consumer:
-            await (await consumer.receive()).nack(error="OSError: 2", delay=60)
-        assert errors(api)[-1] == "OSError: 2"
+        assert errors(api) == ["first", NOT_KEPT, ""]
 
 
 async def test_nack_with_an_error_works_without_it_before_state_version_7() -> None:

@@ -8,6 +8,7 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.enqueue import overflow
+from sybline.state_machine.queues.error_budget import set_error
 from sybline.state_machine.queues.structures import ranges
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.streams import history
@@ -52,7 +53,8 @@ def error_text_is_inserted_without_another_change_of_its_queue(log):
     for _ in range(2):
         log.publish("q")
     for position in reversed(log.fetch(log.root, "q", 2)):
-        log.change(lambda position=position: queue_of(log, "q").set_error(position, 1, "TimeoutError"))
+        log.change(lambda position=position: set_error(log.machine._state, queue_of(log, "q"), position, 1, "Timeout"))
+    log.change(lambda: queue_of(log, "q").errors.count_trimmed("Timeout", 1))
 
 
 @case

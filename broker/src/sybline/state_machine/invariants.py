@@ -40,6 +40,7 @@ def check_invariants(state: State) -> None:
         _check_routing(vhost)
     _check_accounts(state)
     _check_derived_state(state)
+    assert state.error_memory.bytes == sum(each.errors.memory_bytes for each in state.queues.values() if each.errors)
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 

@@ -26,6 +26,7 @@ from sybline.state_machine.queues.dead_lettering.wait_lists import WaitLists
 from sybline.state_machine.queues.losses import DeletedQueues, Losses
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
+from sybline.state_machine.queues.structures.error_texts import ErrorMemory
 from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
@@ -93,6 +94,7 @@ class State:
         "deleted_queues",
         "dropped_ranges",
         "dues",
+        "error_memory",
         "expired_units",
         "first_free_key",
         "grown_streams",
@@ -173,6 +175,7 @@ class State:
         self.streams: dict[int, Queue] = {}  # The queues that are streams, by number.
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
         self.holdings = 0
+        self.error_memory = ErrorMemory()
         self.dues = LeaseDeadlines()
         self.timers = QueueTimers.of(self.numbers)
         self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
@@ -255,6 +258,8 @@ class State:
             queue.history.counts_headers = self.version >= versions.RETAINED_HEADERS
         queue.shared, queue.watchers = vhost.stored, self.watchers
         vhost.stored.bytes += queue.bytes + queue.count_header_bytes()
+        if queue.errors is not None:
+            queue.errors.count_in(self.error_memory)
 
     def add_subscription(self, consumer: bytes, queue: Queue) -> None:
         """Index a subscription of a queue."""
@@ -296,6 +301,8 @@ class State:
         del self.vhosts[queue.vhost].queues[queue.name], self.queues[queue.key], self.numbers[queue.number]
         queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
         queue.shared = SharedByteCounter()
+        if queue.errors is not None:
+            queue.errors.count_in(ErrorMemory())
         queue.break_reference_cycles()
         self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

@@ -117,6 +117,7 @@ LASTING_TOTALS: Final = 7  # Message totals keep the counts of deleted queues, a
 FILE_ORIGINS: Final = 7  # New segments and cold files name the cluster's UID (ADR-0046).
 
 # --- release 0.8.0 ---
+ERROR_BUDGET: Final = 8  # The error texts of all queues share one budget (N-10).
 
 
 def unsupported_version_message(version: int) -> str:

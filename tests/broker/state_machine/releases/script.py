@@ -95,6 +95,7 @@ class Scenario:
     version: int  # The state version at which it begins.
     is_upgrade: bool
     lowered: dict[str, int]  # Both programs get these `sybline.limits`, where the real ones need a huge log.
+    new_limits: dict[str, int]  # Only this program gets these, because they came with the rule.
 
     @property
     def name(self) -> str:
@@ -109,7 +110,7 @@ class Scenario:
         return self.path.exists() and self.path.stat().st_size > 1_200
 
     def lowering_limits(self):
-        return mock.patch.dict(vars(limits), self.lowered)
+        return mock.patch.dict(vars(limits), self.lowered | self.new_limits)
 
     def run(self):
         """Run the steps with this program, and return their log."""
@@ -145,15 +146,15 @@ def compared_entries(length: int) -> range:
 _SCENARIOS: list[Scenario] = []
 
 
-def before(rule: str, *, version: int = 0, **lowered: int):
+def before(rule: str, *, version: int = 0, new_limits: dict[str, int] | None = None, **lowered: int):
     """Register a scenario of what the release before a rule does, or an earlier one with this state version."""
     version = version or getattr(versions, rule) - 1
-    return lambda steps: _SCENARIOS.append(Scenario(rule, steps, version, False, lowered))
+    return lambda steps: _SCENARIOS.append(Scenario(rule, steps, version, False, lowered, new_limits or {}))
 
 
 def upgrading_to(rule: str):
     """Register a scenario in which the release that brought a rule migrates the state to it."""
-    return lambda steps: _SCENARIOS.append(Scenario(rule, steps, getattr(versions, rule) - 1, True, {}))
+    return lambda steps: _SCENARIOS.append(Scenario(rule, steps, getattr(versions, rule) - 1, True, {}, {}))
 
 
 def load_scenarios() -> list[Scenario]:

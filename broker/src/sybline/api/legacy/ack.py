@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from functools import partial
 from urllib.parse import unquote
 
-from sybline import limits
 from sybline.api.convert import MessageIds, RequestedIds, format_message_id
 from sybline.api.dispatch import OK_STATUS
 from sybline.delivery.polls import encode_poll_query_note, has_other_poller
@@ -17,7 +16,6 @@ from sybline.state_machine.commands import Ack, Nack, NackWithError
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply
 from sybline.state_machine.vhosts.names import QueueKey
-from sybline.util.text import cut_to_bytes
 from sybline.v1 import mq_pb2
 
 
@@ -61,8 +59,8 @@ class AckMethods:
         await self._gate.authorize(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
         has_other_recent_poller = await self._has_other_pollers(call, call.caller.queue_key(queue))
-        error = cut_to_bytes(unquote(call.headers.get(ERROR_KEY, "")), limits.NACK_ERROR_BYTES_MAX)
-        nack = partial(NackWithError, error=error) if error and self._machine().version >= NackWithError.since else Nack
+        error = self._machine().error_to_propose(unquote(call.headers.get(ERROR_KEY, "")))
+        nack = partial(NackWithError, error=error) if error else Nack
         reply = await self._gate.execute(
             call, nack(call.caller, queue, named.ranges, is_batch, has_other_recent_poller)
         )

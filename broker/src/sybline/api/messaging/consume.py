@@ -240,7 +240,7 @@ class ConsumeStream:
         messages = sum([each.count for each in done])
         others: list[Nack | Reject] = []
         if request.HasField("returned") or request.HasField("rejected"):
-            others = read_nacks_and_rejects(request, consumer, self._api_context.machine().version)
+            others = read_nacks_and_rejects(request, consumer, self._api_context.machine())
             messages += sum(each.count for command in others for each in command.ranges)
         if messages > CREDIT_MAX:
             raise invalid("ranges", "request acks or nacks {} messages; the limit is {}", messages, CREDIT_MAX)

@@ -15,8 +15,7 @@ from sybline.delivery.resumption import ConsumerResumeState, NackedStreamMessage
 from sybline.service.validation import check_known_fields, invalid
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Nack, NackWithError, PositionRange, Reject, RejectWithError
-from sybline.state_machine.versions import ERROR_TEXTS
-from sybline.util.text import cut_to_bytes
+from sybline.state_machine.reads.state import StateReads
 from sybline.v1 import streams_pb2 as pb
 
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
@@ -33,13 +32,13 @@ def parse_request(raw: bytes) -> pb.ConsumeRequest:
         raise invalid("request", "request is malformed") from error
 
 
-def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer, version: int) -> list[Nack | Reject]:
-    """Return the commands for the nacked and the rejected messages of a request. `version` is that of the state."""
+def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer, state: StateReads) -> list[Nack | Reject]:
+    """Return the commands for the nacked and the rejected messages of a request."""
     commands: list[Nack | Reject] = []
-    holder, queue, keeps_errors = consumer.holder, consumer.queue, consumer.uses_leases and version >= ERROR_TEXTS
+    holder, queue, keeps_errors = consumer.holder, consumer.queue, consumer.uses_leases
     if returned := read_ranges(request.returned, consumer.uses_leases):
         delays_ms = _parse_nack_delays_ms(request, returned)
-        errors = _parse_errors(request.returned, request.return_errors, "return_errors")
+        errors = _parse_errors(request.returned, request.return_errors, "return_errors", state)
         for error, numbers in _group_by_error(returned, errors if keeps_errors else {}).items():
             ranges, delays = (
                 tuple([returned[at] for at in numbers]),
@@ -48,22 +47,20 @@ def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer, versi
             nack = partial(NackWithError, error=error) if error else Nack
             commands.append(nack(holder, queue, ranges, batch=True, delays_ms=delays))
     if rejected := read_ranges(request.rejected, consumer.uses_leases):
-        errors = _parse_errors(request.rejected, request.reject_errors, "reject_errors")
+        errors = _parse_errors(request.rejected, request.reject_errors, "reject_errors", state)
         for error, numbers in _group_by_error(rejected, errors if keeps_errors else {}).items():
             ranges = tuple([rejected[at] for at in numbers])
             commands.append(RejectWithError(holder, queue, ranges, error) if error else Reject(holder, queue, ranges))
     return commands
 
 
-def _parse_errors(ranges: pb.MessageRanges, errors: Sequence[str], field: str) -> dict[int, str]:
+def _parse_errors(ranges: pb.MessageRanges, errors: Sequence[str], field: str, state: StateReads) -> dict[int, str]:
     """Return the error text of each range by its first id, or {} if the request has none."""
     if not errors:
         return {}
     if len(errors) != len(ranges.ids):
         raise invalid(field, "got {} ids and {} errors, but each id needs one error", len(ranges.ids), len(errors))
-    return {
-        id_: cut_to_bytes(error, limits.NACK_ERROR_BYTES_MAX) for id_, error in zip(ranges.ids, errors, strict=True)
-    }
+    return {id_: state.error_to_propose(error) for id_, error in zip(ranges.ids, errors, strict=True)}
 
 
 def _group_by_error(ranges: Sequence[PositionRange], errors: Mapping[int, str]) -> dict[str, list[int]]:

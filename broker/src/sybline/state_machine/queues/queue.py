@@ -19,7 +19,7 @@ from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
-from sybline.state_machine.queues.structures.error_texts import ErrorTexts
+from sybline.state_machine.queues.structures.error_texts import ErrorTexts, Trimming
 from sybline.state_machine.queues.structures.group_limits import CommonLimits, GroupLimits, GroupLimitsPages
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
@@ -129,6 +129,7 @@ class QueuePage(Stored, frozen=True):
     errors: tuple[_PageNumbers, ...] = ()
     unique: UniqueKeysPages | None = None
     group_limits: GroupLimitsPages | None = None
+    error_trimming: Trimming | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -143,6 +144,7 @@ class QueuePage(Stored, frozen=True):
         "errors": versions.ERROR_TEXTS,
         "unique": versions.UNIQUE_JOBS,
         "group_limits": versions.GROUP_LIMITS,
+        "error_trimming": versions.ERROR_BUDGET,
     }
 
 
@@ -390,6 +392,7 @@ class Queue(QueueMessages):
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
+            error_trimming=None if self.errors is None else self.errors.trimming,
             unique=None if self.unique is None else self.unique.add_to_checkpoint(capture),
             **self._encode_options(),
         )
@@ -474,9 +477,9 @@ class Queue(QueueMessages):
             queue.own_sizes.load(saved.own_sizes, reader)
             queue.own_sizes.keep_only(queue.mixed_size_ranges())
         queue.moves.load_pages(saved.moves, reader)
-        if saved.errors:
+        if saved.errors or saved.error_trimming:
             queue.errors = ErrorTexts(queue)
-            queue.errors.load_pages(saved.errors, reader)
+            queue.errors.load_pages(saved.errors, saved.error_trimming, reader)
         queue.holdings = {consumer: ConsumerLeases(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
             queue.holdings[span.holder].add(span)

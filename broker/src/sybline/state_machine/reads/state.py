@@ -25,6 +25,7 @@ from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.routing import destinations
+from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
 from sybline.state_machine.queues.structures.group_limits import GroupException, GroupLimits
 from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.moves import COPY
@@ -41,6 +42,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_ke
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.state_machine.vhosts.totals import MessageTotals, totals_of
 from sybline.util.ranges import join_ranges, subranges_in_set, subranges_not_in_set
+from sybline.util.text import cut_to_bytes
 
 
 class StreamStats(Struct, frozen=True):
@@ -101,6 +103,8 @@ class QueueStats(Struct, frozen=True):
     expiring: int = 0  # The messages that have a TTL.
     unique_keys: int = 0  # Those that are taken.
     groups: GroupStats = GroupStats()
+    error_text_bytes: int = 0  # Its part of ALL_ERRORS_BYTES_MAX.
+    trimmed_error_texts: int = 0  # Those that were shortened or dropped for that budget.
 
     @property
     def key(self) -> QueueKey:
@@ -156,6 +160,18 @@ class StateReads:
     def deleted_messages(self) -> int:
         """Return how many messages were deleted together with their queues."""
         return self._state.deleted_messages
+
+    def error_to_propose(self, text: str) -> str:
+        """Return what this member puts into the log for a client's error text.
+
+        At state version 7, apply knows no budget, so the members keep it here.
+        """
+        state = self._state
+        if not text or state.version < versions.ERROR_TEXTS:
+            return ""
+        if state.version < versions.ERROR_BUDGET and state.error_memory.bytes >= limits.ALL_ERRORS_BYTES_MAX:
+            return NOT_KEPT
+        return cut_to_bytes(text, limits.NACK_ERROR_BYTES_MAX)
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
         """Return the replies cached to deduplicate proposals of process `origin`, by sequence number, in log order."""
@@ -523,6 +539,8 @@ def _stats(queue: Queue) -> QueueStats:
         expiring=0 if queue.marked is None else queue.marked.expiries.messages,
         groups=GroupStats() if queue.group_limits is None else _group_stats(queue.group_limits),
         unique_keys=0 if queue.unique is None else queue.unique.count,
+        error_text_bytes=0 if queue.errors is None else queue.errors.memory_bytes,
+        trimmed_error_texts=queue.errors.trimming.texts if queue.errors and queue.errors.trimming else 0,
         excluded_bytes=queue.excluded_bytes,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,

@@ -12,7 +12,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts import login
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import flow_control, ttl, uniqueness
+from sybline.state_machine.queues import error_budget, flow_control, ttl, uniqueness
 from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import lease_expiry, requeuing, subscriptions
@@ -69,6 +69,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         flow_control.apply_changed_group_limits(state)
         flow_control.wake_groups(state)
         uniqueness.delete_expired_keys(state)
+        error_budget.trim(state)
         return Done()
 
     return change
@@ -83,7 +84,7 @@ def _due_times(state: State) -> Iterator[int]:
     lease = state.dues.first(state.numbers)
     if lease is not None:
         yield lease[0]
-    if unparking.has_parked_work(state) or state.busy_vhosts:
+    if unparking.has_parked_work(state) or state.busy_vhosts or error_budget.needs_trimming(state):
         yield state.now_ms
     deleting = () if state.is_expiry_suspended else (state.timers.expiries, state.timers.trims)
     for timers in (state.timers.delays, state.timers.schedules, state.timers.unique_keys, *deleting):

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.queues import removal
+from sybline.state_machine.queues import error_budget, removal
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
@@ -251,7 +251,7 @@ def append_moved_message(
     # The record comes first, because a full target may drop this very message, and then removes its record too.
     target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
     if error:
-        target.set_error(key, 1, error)
+        error_budget.set_error(state, target, key, 1, error)
     if unique_key:
         target.ensure_unique_keys().of_messages.append(key, unique_key, bool(target.options.unique_until))
     if marks is UNMARKED and target.is_plain:

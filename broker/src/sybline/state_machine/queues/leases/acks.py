@@ -17,7 +17,7 @@ from sybline.state_machine.commands import Ack, Nack, NackWithError, PositionRan
 from sybline.state_machine.dedup.retries import Outcome, outcome_key_prefix
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.queues import removal
+from sybline.state_machine.queues import error_budget, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
 from sybline.state_machine.queues.leases import requeuing
@@ -199,12 +199,12 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
             span.holder = b""
 
     def fail(span: MessageRange) -> None:
-        _keep_error(queue, span, command)
+        _keep_error(state, queue, span, command)
         withhold(span)
         requeuing.handle_failed_attempt(state, queue, span, by_client=True, delay_ms=delay_ms(span))
 
     def requeue(span: MessageRange) -> None:
-        _keep_error(queue, span, command)
+        _keep_error(state, queue, span, command)
         withhold(span)  # The expired lease was already counted as a failed attempt (L-6).
         requeuing.requeue_after(state, queue, span, delay_ms(span))
 
@@ -236,15 +236,15 @@ def decide_reject(state: State, meta: Meta, command: Reject) -> Decision:
         return queue
 
     def discard(span: MessageRange) -> None:
-        _keep_error(queue, span, command)
+        _keep_error(state, queue, span, command)
         dead_letters.dead_letter_or_drop(state, queue, span, DISCARDED)
 
     return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 
 
-def _keep_error(queue: Queue, span: MessageRange, command: Nack | Reject) -> None:
+def _keep_error(state: State, queue: Queue, span: MessageRange, command: Nack | Reject) -> None:
     if isinstance(command, NackWithError | RejectWithError) and command.error:
-        queue.set_error(span.key, span.count, command.error)
+        error_budget.set_error(state, queue, span.key, span.count, command.error)
 
 
 def _find_queue(state: State, command: Ack | Nack | Reject, action: Action) -> Queue | Rejected:

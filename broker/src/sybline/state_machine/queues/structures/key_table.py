@@ -8,7 +8,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush, heapreplace
-from typing import Any, Final, TypeAlias
+from typing import Any, ClassVar, Final, TypeAlias
 
 from msgspec import msgpack
 
@@ -61,14 +61,37 @@ class _Chunk(Paged):
         self.is_exact = False
         return messages
 
+    def row(self, at: int) -> list[Any]:
+        """Return a row in a canonical form, for comparing states."""
+        return [column[at] for column in self.columns]
+
     def encode(self, capture: Capture) -> bytes:
         return msgpack.encode([each if isinstance(each, list) else column_bytes(each) for each in self.columns])
+
+
+class _TextChunk(_Chunk):
+    """Rows of a `TextTable`."""
+
+    __slots__ = ()
+
+    def __init__(self, columns: list[Any]) -> None:
+        keys, counts, texts = columns
+        super().__init__([keys, counts, [each.encode() if isinstance(each, str) else each for each in texts]])
+
+    def row(self, at: int) -> list[Any]:
+        key, count, utf8 = super().row(at)
+        return [key, count, utf8.decode()]
+
+    def encode(self, capture: Capture) -> bytes:
+        keys, counts, texts = self.columns
+        return msgpack.encode([column_bytes(keys), column_bytes(counts), [each.decode() for each in texts]])
 
 
 class KeyTable:
     """Disjoint rows, sorted by key."""
 
     __slots__ = ("_chunks", "_codes", "_firsts", "messages", "owner")
+    _CHUNK: ClassVar = _Chunk
 
     def __init__(self, owner: Paged, codes: str) -> None:
         """`owner`'s checkpoint page references this table's pages. `codes` has an array type code per value column."""
@@ -133,7 +156,7 @@ class KeyTable:
             chunk.columns, chunk.is_exact = [column[:CHUNK_ROWS] for column in chunk.columns], False
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
-        self._chunks.insert(number, _Chunk(columns))
+        self._chunks.insert(number, self._CHUNK(columns))
         self._firsts.insert(number, columns[0][0])
 
     def remove(self, key: int, end: int) -> None:
@@ -161,10 +184,20 @@ class KeyTable:
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all messages outside `kept`, an ascending list of [key, end) ranges."""
         rows = [row for key, end in kept for row in self.between(key, end)]
-        self.owner.mark_dirty()
-        self._chunks, self._firsts, self.messages = [], [], 0
+        self._clear()
         for row in rows:
             self.append(*row)
+
+    def compact(self) -> None:
+        """Pack the rows into full chunks, which frees the memory of removed rows."""
+        chunks = self._chunks[::-1]
+        self._clear()
+        while chunks:
+            self.extend(*chunks.pop().columns)
+
+    def _clear(self) -> None:
+        self.owner.mark_dirty()
+        self._chunks, self._firsts, self.messages = [], [], 0
 
     # --- queries ---
     @property
@@ -226,9 +259,7 @@ class KeyTable:
     def digest_rows(self, turn: int) -> Window:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
         lengths = (len(each.columns[0]) for each in self._chunks)
-        return select_digest_window(
-            self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn
-        )
+        return select_digest_window(self._chunks, lengths, self._CHUNK.row, turn)
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers."""
@@ -242,6 +273,28 @@ class KeyTable:
             self._insert_chunk(len(self._chunks), columns)
             reader.record_source_page(self._chunks[-1], number)
             self.messages += sum(columns[1])
+
+
+class TextTable(KeyTable):
+    """A `KeyTable` of texts. They are UTF-8 in memory, and strings in checkpoints and dumps.
+
+    A string would take up to four bytes for each character, and keep a second copy once it was encoded.
+    """
+
+    __slots__ = ()
+    _CHUNK: ClassVar = _TextChunk
+
+    def __init__(self, owner: Paged) -> None:
+        super().__init__(owner, OBJECTS)
+
+    def utf8_at(self, key: int) -> bytes:
+        """Return the text of a key that has one."""
+        row = self.at(key)
+        assert row is not None
+        return bytes(row[2])
+
+    def dump(self) -> list[Row]:
+        return [(key, count, utf8.decode()) for key, count, utf8 in self]
 
 
 class DueTimeTable(KeyTable):

@@ -137,12 +137,6 @@ class QueueMessages(Paged):
             self.range_sets += (self.marked.blocked,)
         return self.marked
 
-    def set_error(self, key: int, messages: int, text: str) -> None:
-        """Give messages an error text, in place of their earlier ones."""
-        if self.errors is None:
-            self.errors = ErrorTexts(self)
-        self.errors.set(key, messages, text)
-
     def error_of(self, key: int) -> str:
         """Return a message's error text, or "" if it has none."""
         return "" if self.errors is None else self.errors.of(key)
