@@ -143,6 +143,10 @@ lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproj
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python --no-deps -e .
 	build/lowest/bin/python -m pytest -n $(WORKERS) -m "not integration and not kubernetes" $(LOWEST_TESTS)
 
+.PHONY: test-installs
+test-installs: sync .venv-tools/.synced  ## the wheel alone and with each extra, and the client on its lowest dependencies; K=expression
+	$(BIN)/pytest --durations=5 -o tmp_path_retention_policy=failed -k '$(K)' tests/release/installs.py
+
 # Those that start the most: members by `sybline dev`, commands, the client, the operator.
 NEWEST_TESTS := tests/integration/test_dev.py tests/broker/cli tests/broker/client tests/operator
 newest: .venv-tools/.synced  ## tests with a newer Python, in build/newest (NEWEST=version or path, default 3.14)

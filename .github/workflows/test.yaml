@@ -27,6 +27,9 @@ jobs:
           fetch-depth: 0  # tests run earlier releases, installed from their commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run check test docs test-slow
+      # The lowest grpcio of the client has no wheels for later Pythons.
+      - if: ${{ matrix.python == '3.11' }}
+        run: .ci/run installs
   lowest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

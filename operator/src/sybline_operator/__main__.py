@@ -10,6 +10,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final
 
+from sybline.util.server_packages import OutdatedPackageError, check_server_packages
 from sybline.util.text import trim
 
 IMAGE_VARIABLE: Final = "SYBLINE_OPERATOR_BROKER_IMAGE"
@@ -55,12 +56,16 @@ def main() -> int:
             raise
         sys.stderr.write(f"sybline-operator: {package} is missing: install sybline[operator], not only sybline\n")
         return 1
+    except OutdatedPackageError as error:
+        sys.stderr.write(f"sybline-operator: {error}\n")
+        return 1
     return status
 
 
 def _run(arguments: argparse.Namespace) -> int:
     # gRPC logs every failed handshake itself. It reads this variable on import.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    check_server_packages("operator")
     from sybline.telemetry.logging import configure_logging
     from sybline_operator.process.lease import Candidate
     from sybline_operator.process.operate import Settings, operate

@@ -7,6 +7,7 @@ from typing import Final
 from sybline.amqp_codec.fields import MalformedData, read_exactly, with_length_prefix
 
 NO_PROPERTIES: Final = b"\0\0"
+DELAY_HEADER: Final = "x-delay"
 DELIVERY_COUNT_HEADER: Final = "x-delivery-count"
 GROUP_HEADER: Final = "x-sybline-group"
 UNIQUE_KEY_HEADER: Final = "x-deduplication-header"

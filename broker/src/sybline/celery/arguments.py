@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER
 from sybline.celery.notices import log_once
 from sybline.client.publish_options import PublishKeywords
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
     read_flow_keys,
 )

@@ -10,6 +10,7 @@ from typing import Any, Final
 from kombu.exceptions import InconsistencyError
 from kombu.utils.json import dumps
 
+from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery import countdowns
 from sybline.celery.arguments import read_properties
 from sybline.celery.declarations import TEMPORARY, Declarations
@@ -20,7 +21,6 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.publish_options import PublishKeywords
-from sybline.state_machine.declared.arguments import DELAY
 
 TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
 # Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
@@ -78,7 +78,7 @@ class Publisher:
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
-        may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY not in message["headers"]
+        may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY_HEADER not in message["headers"]
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
             return 0.0
         return due_in_s

@@ -38,6 +38,7 @@ from sybline.cli.commands import (
 from sybline.cli.dev import command as dev
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
 from sybline.cli.top import command as top
+from sybline.util.server_packages import OutdatedPackageError
 from sybline.util.text import escape_controls, trim
 
 
@@ -193,6 +194,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             raise
         extra = "terminal" if package in _TERMINAL_EXTRA else "broker"
         print(f"sybline: this command needs {package}: install sybline[{extra}], not only sybline", file=sys.stderr)
+        return 1
+    except OutdatedPackageError as error:
+        print_diagnostics([str(error)])
         return 1
     except OSError as error:
         if error.errno not in _WRITE_ERRORS or error.filename:

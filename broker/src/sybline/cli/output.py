@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.arguments import choice_kwargs, seconds
+from sybline.util.protobuf_compat import is_repeated, message_to_json
 from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
@@ -175,12 +176,7 @@ def format_body_preview(data: bytes, characters_max: int) -> str:
 
 def as_json(message: "Message") -> str:
     """Return a message in the JSON mapping of protobuf: 64-bit numbers are strings."""
-    from google.protobuf.json_format import MessageToDict
-
-    shown: dict[str, Any] = MessageToDict(
-        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
-    )
-    return json.dumps(shown, indent=2)
+    return json.dumps(message_to_json(message), indent=2)
 
 
 def as_dict(message: "Message") -> dict[str, Any]:
@@ -190,7 +186,7 @@ def as_dict(message: "Message") -> dict[str, Any]:
         value = getattr(message, field.name)
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
             plain[field.name] = {str(key): _to_plain(field, value[key]) for key in sorted(value)}
-        elif field.is_repeated:
+        elif is_repeated(field):
             plain[field.name] = [_to_plain(field, each) for each in value]
         elif not field.has_presence or message.HasField(field.name):
             plain[field.name] = _to_plain(field, value)

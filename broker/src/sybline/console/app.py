@@ -43,10 +43,11 @@ from sybline.console.vhosts import VhostQueues, list_queues_in_all_vhosts, list_
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
-from sybline.rest.json_messages import message_to_json, read_message
+from sybline.rest.json_messages import read_message
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import invalid
+from sybline.util.protobuf_compat import message_to_json
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb

@@ -14,10 +14,10 @@ from starlette.responses import HTMLResponse, Response
 
 from sybline.queue_options import FEATURE_FIELDS, LIMITS
 from sybline.queue_options.combinations import RETENTION_OPTIONS
-from sybline.state_machine.declared import policy_keys
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     FLOW_KEYS,
 )
+from sybline.state_machine.declared import policy_keys
 
 _STATIC: Final = Path(__file__).parent / "static"
 _TYPES: Final = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}

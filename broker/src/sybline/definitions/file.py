@@ -44,10 +44,10 @@ from sybline.queue_options import (
     RateLimit,
     expand_rate_limit_text,
 )
+from sybline.queue_options.flow_keys import FLOW_KEYS
 from sybline.queue_options.rates import parse_rate
 from sybline.queue_options.setting_names import documented_setting_name, stored_setting_name
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
-from sybline.state_machine.declared.flow_keys import FLOW_KEYS
 from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOUT, LIMIT_KEYS
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice

@@ -26,13 +26,14 @@ from sybline.rest.calls import (
     HttpCall,
     find_method,
 )
-from sybline.rest.json_messages import message_to_json, read_message
+from sybline.rest.json_messages import read_message
 from sybline.rest.openapi import add_vhost_header, describe_api
 from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
 from sybline.rest.original_openapi import describe_original_routes
 from sybline.rest.try_page import page_routes
 from sybline.service.errors import CallError, call_error
+from sybline.util.protobuf_compat import message_to_json
 
 PREFIX: Final = "/api/v1"
 # Returns the OpenAPI paths for a prefix, and adds the schemas that they refer to.

@@ -15,9 +15,10 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from sybline.rest.calls import Dispatch, HttpCall, find_method
-from sybline.rest.json_messages import message_to_json, read_message
+from sybline.rest.json_messages import read_message
 from sybline.rest.openapi import DEFAULT_RESPONSE, describe_body, describe_message
 from sybline.rest.operations import Operation, build_routes
+from sybline.util.protobuf_compat import message_to_json
 
 
 class PathRoute(NamedTuple):

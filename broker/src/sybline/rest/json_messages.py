@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import Any, Final, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
+from google.protobuf.json_format import ParseDict, ParseError
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -99,14 +99,6 @@ def read_message(
     if warnings is not None:
         warnings += find_warnings(message.DESCRIPTOR.full_name, given)
     return ParseDict(add_path_fields(checked, in_path), message)
-
-
-def message_to_json(message: Message) -> dict[str, Any]:
-    """Convert a response to JSON. Fields with default values are included, so that readers can discover them."""
-    shown: dict[str, Any] = MessageToDict(
-        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
-    )
-    return shown
 
 
 # --- names of fields ---

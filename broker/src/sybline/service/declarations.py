@@ -24,6 +24,10 @@ from sybline.queue_options import (
     check_dead_letter_queue,
     check_stream,
 )
+from sybline.queue_options.flow_keys import (
+    FLOW_ARGUMENTS,
+    read_flow_keys,
+)
 from sybline.queue_options.rates import RATE_PREFIXES, Rate
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
@@ -31,10 +35,6 @@ from sybline.service.validation import check_dead_letter_target
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, Caller, ChangeQueue, ConfigureQueue, DeclareQueue, OptionChanges
 from sybline.state_machine.declared import arguments
-from sybline.state_machine.declared.flow_keys import (
-    FLOW_ARGUMENTS,
-    read_flow_keys,
-)
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
 from sybline.state_machine.declared.queue_requests import QueueRequest

@@ -16,12 +16,13 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.queues.enqueue.publishing import SIZES_PER_RUN
 from sybline.state_machine.reads.vhost import VhostReads
+from sybline.util.protobuf_compat import is_repeated
 from sybline.v1 import streams_pb2 as pb
 
 _SPLIT_KEYS_MAX: Final = ROUTING_KEYS_MAX + limits.HEADER_SETS_MAX
 _SHARED_FIELDS: Final = ("routing_keys", "destinations", "headers")  # Rows refer to these by number.
 _ROW_FIELDS: Final = tuple(
-    each.name for each in pb.PublishRequest.DESCRIPTOR.fields if each.is_repeated and each.name not in _SHARED_FIELDS
+    each.name for each in pb.PublishRequest.DESCRIPTOR.fields if is_repeated(each) and each.name not in _SHARED_FIELDS
 )
 
 

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 from sybline.addresses import split_address
 from sybline.cli.arguments import add_command
 from sybline.cli.connection import UsageError, add_server_arguments, load_secret, load_servers
-from sybline.cli.runner import run_client
+from sybline.cli.runner import run_client, silence_grpc
 from sybline.client.access import Access, load_certificates
 from sybline.identities import RESERVED_PARAMETERS
+from sybline.util.server_packages import check_server_packages
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:
@@ -126,6 +127,8 @@ def _parse_address(text: str) -> str:
 
 def run(arguments: argparse.Namespace) -> int:
     """Serve the console and return the exit status."""
+    silence_grpc()
+    check_server_packages("broker")
     return run_client(arguments, lambda access: _serve(arguments, access), if_stopped="", load=load_servers)
 
 

@@ -11,6 +11,7 @@ import threading
 from typing import Any
 
 from sybline.cli.arguments import WRONG_SETTINGS_STATUS, add_command, add_settings_arguments, load_settings_or_report
+from sybline.util.server_packages import check_server_packages
 
 _EXAMPLES = """\
 examples:
@@ -88,6 +89,7 @@ def import_member_modules() -> None:
 
     # structlog would load it for colours. That takes a tenth of a second and 10 MB, and members log JSON.
     sys.modules.setdefault("rich", None)  # type: ignore[arg-type]  # as documented for `sys.modules`
+    check_server_packages("broker")
     importlib.import_module("sybline.app")
 
 

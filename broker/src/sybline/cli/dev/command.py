@@ -6,6 +6,7 @@ from typing import Any
 
 from sybline import limits
 from sybline.cli.arguments import add_command, choice_kwargs, integer_parser
+from sybline.util.server_packages import check_server_packages
 from sybline.util.text import trim_path
 
 MEMBERS_MAX = 7
@@ -111,6 +112,7 @@ def run(arguments: argparse.Namespace) -> int:
     from sybline.cli.dev.cluster import DevOptions
     from sybline.cli.dev.session import run_cluster
 
+    check_server_packages("broker")  # Otherwise each member would say it, in its log.
     directory = arguments.data_dir.absolute()
     options = DevOptions(
         members=arguments.members,

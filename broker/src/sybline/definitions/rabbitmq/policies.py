@@ -22,13 +22,13 @@ from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rules import check_rules
 from sybline.definitions.vhosts import flatten_policy
-from sybline.state_machine import versions
-from sybline.state_machine.commands import Policy
-from sybline.state_machine.declared import policy_keys
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
     FLOW_KEYS,
 )
+from sybline.state_machine import versions
+from sybline.state_machine.commands import Policy
+from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.declared.policy_keys import ALTERNATE, CONSUMER_TIMEOUT, EXCHANGE, INERT_KEYS, QUEUE_KEYS
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.state_machine.vhosts.policies import CompiledPolicy, Policies, compile_policy

@@ -9,10 +9,10 @@ from sybline.definitions.model import SIDES, Definition, InvalidDefinitions, que
 from sybline.definitions.rabbitmq.export import RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import FIELDS, LIMITS, QueueOptions
-from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, MAX_AGE, QUEUE_TYPE, STREAM, queue_options
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
 )
+from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, MAX_AGE, QUEUE_TYPE, STREAM, queue_options
 from sybline.state_machine.declared.policy_keys import INERT_KEYS
 from sybline.state_machine.declared.queue_definition import BUILT_IN, TYPES, derive_options
 

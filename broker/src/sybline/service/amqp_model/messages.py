@@ -15,6 +15,7 @@ from sybline.amqp_codec.fields import (
     to_json,
 )
 from sybline.amqp_codec.properties import (
+    DELAY_HEADER,
     DELIVERY_COUNT_HEADER,
     GROUP_HEADER,
     ORIGIN_HEADER,
@@ -32,7 +33,7 @@ from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
-from sybline.state_machine.declared.arguments import DELAY, delay_ms
+from sybline.state_machine.declared.arguments import delay_ms
 from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_header_set, list_cc_keys
 from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
@@ -40,7 +41,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, R
 
 _EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
 _REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
-_DELAY_NAME: Final = encode_short_string(DELAY)
+_DELAY_NAME: Final = encode_short_string(DELAY_HEADER)
 
 
 # --- publishing ---
@@ -94,7 +95,7 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_misspelled_delay_header()
     if (
-        DELAY not in headers
+        DELAY_HEADER not in headers
         and GROUP_HEADER not in headers
         and "expiration" not in properties
         and "priority" not in properties
@@ -131,7 +132,7 @@ def _read_ttl_ms(expiration: bytes) -> int:
 
 def _read_delay_ms(headers: FieldTable) -> int:
     if (delay := delay_ms(headers)) > limits.DELAY_MS_MAX:
-        raise precondition_failed(f"invalid header {DELAY}: it must be at most {limits.DELAY_MS_MAX} ms")
+        raise precondition_failed(f"invalid header {DELAY_HEADER}: it must be at most {limits.DELAY_MS_MAX} ms")
     return delay
 
 
@@ -147,7 +148,7 @@ def delivered_properties(stored: bytes) -> bytes:
     values = split_properties(properties)
     if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
         return properties
-    entries = split_table(values["headers"]) | {DELAY: encode_table({DELAY: -delay})}
+    entries = split_table(values["headers"]) | {DELAY_HEADER: encode_table({DELAY_HEADER: -delay})}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 

@@ -6,7 +6,8 @@ from typing import Final
 
 import structlog
 
-from sybline.state_machine.declared.arguments import DELAY, list_misspellings
+from sybline.amqp_codec.properties import DELAY_HEADER
+from sybline.state_machine.declared.arguments import list_misspellings
 
 log = structlog.get_logger(__name__)
 
@@ -22,4 +23,4 @@ def warn_of_misspelled_arguments(queue: str, names: Iterable[str]) -> None:
 @cache
 def warn_of_misspelled_delay_header() -> None:
     """Warn about a misspelled delay header, at most once per process."""
-    log.warning("amqp_name_ignored", header="one that differs in case or separator", did_you_mean=DELAY)
+    log.warning("amqp_name_ignored", header="one that differs in case or separator", did_you_mean=DELAY_HEADER)

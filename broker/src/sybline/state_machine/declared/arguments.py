@@ -10,9 +10,10 @@ from math import ceil, isfinite
 from typing import Any, Final, TypeVar
 
 from sybline import limits
+from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, HASH_PROPERTIES, ROUTING_KEYS_ALIAS, ExchangeKind
 from sybline.queue_options import QueueOptions
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
     FLOW_ARGUMENTS,
     write_flow_keys,
@@ -21,7 +22,6 @@ from sybline.util.choices import to_choice
 
 _T = TypeVar("_T", str, bool)
 CONSUMER_TIMEOUT: Final = "x-consumer-timeout"
-DELAY: Final = "x-delay"  # A header of messages.
 QUEUE_TYPE: Final = "x-queue-type"
 STREAM: Final = "stream"
 DEFAULT_TYPES: Final = ("classic", "quorum")  # What the default type of a virtual host can be.
@@ -98,7 +98,7 @@ def consumer_priority(arguments: Mapping[str, object]) -> int:
 
 def delay_ms(headers: Mapping[str, object]) -> int:
     """Return a message's `x-delay` if it is a positive number or numeric string, else 0, as RabbitMQ's plugin does."""
-    value = headers.get(DELAY)
+    value = headers.get(DELAY_HEADER)
     if isinstance(value, bool) or not isinstance(value, int | float | str):
         return 0
     try:

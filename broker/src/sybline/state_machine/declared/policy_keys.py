@@ -5,19 +5,20 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
+from sybline.policy_targets import APPLY_TO as APPLY_TO
+from sybline.policy_targets import EXCHANGE as EXCHANGE
 from sybline.queue_options import BY_NAME
-from sybline.state_machine import versions
-from sybline.state_machine.declared import arguments
-from sybline.state_machine.declared.flow_keys import (
+from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
     FLOW_KEYS,
     merge_stricter_limits,
     read_flow_keys,
     write_flow_keys,
 )
+from sybline.state_machine import versions
+from sybline.state_machine.declared import arguments
 
 Definition: TypeAlias = Mapping[str, Any]
-EXCHANGE: Final = "exchange"  # A kind of object, beside the types of queues.
 ALTERNATE: Final = "alternate-exchange"
 MAX_AGE: Final = "max-age"
 CONSUMER_TIMEOUT: Final = "consumer-timeout"
@@ -36,14 +37,6 @@ QUEUE_KEYS: Final = {
     "dead-letter-exchange": "dead_letter_exchange",
     "dead-letter-routing-key": "dead_letter_routing_key",
     "dead-letter-strategy": "drop_unroutable_dead_letters",
-}
-APPLY_TO: Final = {
-    "all": (EXCHANGE, "classic", "quorum", "stream"),
-    "queues": ("classic", "quorum", "stream"),
-    "classic_queues": ("classic",),
-    "quorum_queues": ("quorum",),
-    "streams": ("stream",),
-    "exchanges": (EXCHANGE,),
 }
 _STREAM_KEYS: Final = frozenset(
     {MAX_AGE, "stream-max-segment-size-bytes", "stream-filter-size-bytes", "initial-cluster-size"}

@@ -11,14 +11,13 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 from msgspec import structs
 
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine.declared import arguments, policy_keys
-from sybline.state_machine.declared.binding_arguments import read_arguments
-from sybline.state_machine.declared.flow_keys import (
-    EARLIER_FLOW_KEYS,
+from sybline.queue_options.flow_keys import (
     FLOW_KEYS,
     merge_stricter_limits,
     read_flow_keys,
 )
+from sybline.state_machine.declared import arguments, policy_keys
+from sybline.state_machine.declared.binding_arguments import read_arguments
 from sybline.state_machine.declared.policy_keys import Definition as PolicyKeys
 from sybline.state_machine.declared.stored_options import (
     DEFAULT_FEATURES,
@@ -28,6 +27,8 @@ from sybline.state_machine.declared.stored_options import (
     min_version_for_options,
 )
 from sybline.state_machine.versions import FLOW_CONTROL, QUEUE_DEFINITIONS, UNIQUE_JOBS, StoredMap
+
+_EARLIER_FLOW_KEYS: Final = {key: each for key, each in FLOW_KEYS.items() if each.since == FLOW_CONTROL}  # Of 0.6.0.
 
 
 class QueueType(NamedTuple):
@@ -99,7 +100,7 @@ class QueueDefinition(StoredMap, frozen=True, kw_only=True):
         options = arguments_to_options(self.arguments, self.type)
         if not self.has_flow_arguments:
             return options
-        keys = FLOW_KEYS if self.has_later_flow_arguments else EARLIER_FLOW_KEYS
+        keys = FLOW_KEYS if self.has_later_flow_arguments else _EARLIER_FLOW_KEYS
         return {**options, **read_flow_keys(self.decoded_arguments, "x-", keys=keys)}
 
     @property

@@ -7,6 +7,10 @@ from typing import Any
 
 from sybline import limits
 from sybline.queue_options import BY_NAME, InvalidOption, QueueOptions, check_combination, check_stream
+from sybline.queue_options.flow_keys import (
+    FLOW_ARGUMENTS,
+    read_flow_keys,
+)
 from sybline.state_machine.declared.arguments import (
     EFFECTIVE_ARGUMENTS,
     MAX_AGE,
@@ -18,10 +22,6 @@ from sybline.state_machine.declared.arguments import (
     with_queue_type,
 )
 from sybline.state_machine.declared.binding_arguments import DIGEST, write_json
-from sybline.state_machine.declared.flow_keys import (
-    FLOW_ARGUMENTS,
-    read_flow_keys,
-)
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_options
 from sybline.state_machine.versions import FLOW_CONTROL
 

@@ -7,13 +7,13 @@ from typing import Any, ClassVar, Final, NamedTuple
 from msgspec import msgpack, structs
 
 from sybline import limits
+from sybline.queue_options.flow_keys import (
+    read_flow_keys,
+)
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared import policy_keys
-from sybline.state_machine.declared.flow_keys import (
-    read_flow_keys,
-)
 from sybline.state_machine.patterns import version4
 from sybline.state_machine.patterns.matcher import NamePattern, SearchCost, compile_pattern
 

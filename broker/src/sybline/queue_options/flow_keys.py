@@ -1,4 +1,7 @@
-"""Parses and combines the policy keys of flow control and unique jobs, which are also `x-` arguments (F-18)."""
+"""Parses and combines the policy keys of flow control and unique jobs, which are also `x-` arguments (F-18).
+
+The Celery transport reads them in applications. So does the state machine, so a changed rule needs a new state version.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -12,12 +15,10 @@ from sybline.queue_options import (
     expand_rate_limit_text,
 )
 from sybline.queue_options.rates import choose_stricter_rate
-from sybline.state_machine.versions import FLOW_CONTROL
 
 FLOW_KEYS: Final = {
     each.name_without_unit.replace("_", "-"): each for each in FIELDS if each.name in (*FLOW_OPTIONS, *UNIQUE_OPTIONS)
 }
-EARLIER_FLOW_KEYS: Final = {key: each for key, each in FLOW_KEYS.items() if each.since == FLOW_CONTROL}  # Of 0.6.0.
 DEDUPLICATION: Final = "x-message-deduplication"  # RabbitMQ's plugin has this name in a policy too.
 FLOW_ARGUMENTS: Final = (*(f"x-{key}" for key in FLOW_KEYS), DEDUPLICATION)
 _STRICTNESS: Final = ("delivery", "ack")

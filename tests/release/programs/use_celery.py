@@ -1,0 +1,16 @@
+"""A Celery application that never imports sybline. As a program, it prints the result of a delayed task."""
+
+import os
+
+from celery import Celery
+
+app = Celery("use_celery", broker=os.environ["SYBLINE_URL"], backend="rpc://")
+
+
+@app.task
+def add(first, second):
+    return first + second
+
+
+if __name__ == "__main__":
+    print(add.apply_async((2, 3), countdown=0.1).get(timeout=60))
