@@ -1,6 +1,8 @@
 """Reads a message as a job: its name, its id and its last error, from where its framework keeps them."""
 
+import base64
 import json
+import re
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -12,6 +14,10 @@ from sybline.util.text import cut_to_bytes
 _BODY: Final = "body:"  # Marks a field of a JSON body. Other places are headers.
 _PARSED_BYTES_MAX: Final = 1 * limits.MIB  # Parsing a larger body would stall the member.
 _TRACEBACK: Final = "Traceback (most recent call last):"
+_GROUP_TRACEBACK: Final = f"+ Exception Group {_TRACEBACK}"
+_GROUP_MEMBER: Final = re.compile(r"^ +\+[-+]+ (?:\d+|\.\.\.) -+$", re.MULTILINE)  # The line above each.
+_GROUP_LINE: Final = re.compile(r"^ +\| (.*)", re.MULTILINE)
+_GROUP_SUMMARY: Final = re.compile(r"\(\d+ sub-exceptions?\)$", re.MULTILINE)
 
 
 class Framework(NamedTuple):
@@ -43,6 +49,7 @@ class _JsonBody(msgspec.Struct):
     actor_name: Any = None
     message_id: Any = None
     options: _Options | None = None
+    body: Any = None
     headers: dict[str, Any] | None = None
     properties: dict[str, Any] | None = None
 
@@ -91,14 +98,32 @@ class MessageContent:
         if self._json is None:
             is_object = self.body[:1] == b"{" and len(self.body) <= _PARSED_BYTES_MAX
             try:
-                self._json = _decoder.decode(self.body) if is_object else _NOT_JSON
-            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # A body may be anything.
+                self._json = _decode_json(self.body) if is_object else _NOT_JSON
+            except (msgspec.DecodeError, ValueError, RecursionError):  # A body may be anything.
                 self._json = _NOT_JSON
         return self._json
 
+    def has_decoded_text(self, text: str) -> bool:
+        """Return whether the body has a text behind JSON's escapes, or in the base64 of Celery's envelope."""
+        body = bytes(self.body)
+        if _has_escaped_text(body, text):
+            return True
+        task = self._unwrap_task() if b'"base64"' in body else b""
+        return text.encode() in task or _has_escaped_text(task, text)
+
+    def _unwrap_task(self) -> bytes:
+        envelope = self._parse_body()
+        if not isinstance(envelope.body, str) or (envelope.properties or {}).get("body_encoding") != "base64":
+            return b""
+        try:
+            return base64.b64decode(envelope.body)
+        except ValueError:  # It only looks like an envelope.
+            return b""
+
     def _read(self, place: str) -> str:
         if not place.startswith(_BODY):
-            return self.header(place) or ""
+            text = self.header(place) or ""
+            return "" if text == "null" else text  # Spring sets null for an exception without a message.
         body, field = self._parse_body(), place.removeprefix(_BODY)
         value = getattr(body.options if field in _Options.__struct_fields__ else body, field, None)
         return value if isinstance(value, str) else ""
@@ -124,7 +149,37 @@ class MessageContent:
     def error(self) -> str:
         """Return the error that the framework has recorded in the message, or "" if there is none."""
         text = self._read(self._find_framework()[0].error)
-        return cut_to_bytes(_last_exception(text) if _TRACEBACK in text else text, limits.NACK_ERROR_BYTES_MAX)
+        return cut_to_bytes(_summarize_traceback(text), limits.NACK_ERROR_BYTES_MAX)
+
+
+def _decode_json(body: bytes | memoryview) -> _JsonBody:
+    try:
+        return _decoder.decode(body)
+    except msgspec.ValidationError:
+        raise
+    except msgspec.DecodeError:  # Python's encoder also writes NaN, Infinity and lone surrogates.
+        text = json.dumps(json.loads(bytes(body), parse_constant=str), ensure_ascii=False)
+        return _decoder.decode(text.encode(errors="replace"))
+
+
+def _has_escaped_text(body: bytes, text: str) -> bool:
+    """Search a JSON document with its escapes undone. It is read as one string, which is far faster than parsing it."""
+    if b"\\" not in body or not body.lstrip().startswith((b"{", b"[", b'"')):
+        return False
+    quoted = body.replace(rb"\\", rb"\u005c").replace(rb"\"", b'"').replace(b'"', rb"\"")
+    try:
+        return text in json.loads(b'"%s"' % quoted, strict=False)
+    except ValueError:  # It is not JSON.
+        return False
+
+
+def _summarize_traceback(text: str) -> str:
+    """Return the last exception of a traceback, or the members of its exception group. Other texts stay as they are."""
+    _, is_group, group = text.rpartition(_GROUP_TRACEBACK)
+    if not is_group or f"\n{_TRACEBACK}" in group:
+        return _last_exception(text) if _TRACEBACK in text else text
+    parts = [_last_exception("\n".join(_GROUP_LINE.findall(each))) for each in _GROUP_MEMBER.split(group)]
+    return "\n".join(dict.fromkeys(each for each in parts if not _GROUP_SUMMARY.search(each))) or parts[0]
 
 
 def _last_exception(traceback: str) -> str:
