@@ -174,7 +174,7 @@ class Comparison:
         }[method]
         is_quiet = rng.random() < 0.3
         is_started, always, ever = False, set[tuple[int, str]](), set[tuple[int, str]]()
-        results: list[tuple[int, str]] = []
+        results, scheduled = list[tuple[int, str]](), set[int]()
 
         async def observe() -> Snapshot:
             nonlocal is_started, always
@@ -186,6 +186,10 @@ class Comparison:
                 if self._matches(each, wanted) and each.state != spared
             }
             always = always & matching if is_started else matching
+            if method == "PurgeMatching" and "states" in wanted:  # It may spare those that become due.
+                due = {id_ for id_ in scheduled & snapshot.keys() if snapshot[id_].state != pb.MESSAGE_STATE_SCHEDULED}
+                always = always - {(id_, "") for id_ in due}
+                scheduled.update(id_ for id_, each in snapshot.items() if each.state == pb.MESSAGE_STATE_SCHEDULED)
             ever.update(matching)
             is_started = True
             return snapshot

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.delivery.bodies import BodyReader
@@ -142,6 +143,7 @@ SPRING = {"__TypeId__": "mail", "x-exception-message": "no such user"}
         pytest.param(DRAMATIQ, {}, "KeyError: 'vat'", id="dramatiq"),
         pytest.param({"args": []}, {"headers": {"task_name": "mail", "task_id": "7"}}, "", id="taskiq"),
         pytest.param({"options": 1}, {"headers": SPRING, "message_id": "7"}, "no such user", id="Spring"),
+        pytest.param({}, {"headers": {**SPRING, "x-exception-message": None}, "message_id": "7"}, "", id="null error"),
         pytest.param("text", {"message_type": "mail", "message_id": "7"}, "", id="AMQP"),
     ],
 )
@@ -180,6 +182,8 @@ async def test_stream_is_searched_and_counted_from_any_start_but_not_purged(api:
     ("method", "fields", "text"),
     [
         ("PurgeMatching", {}, "the filter has no condition; PurgeQueue acts on all"),
+        ("PurgeMatching", {"all": True, "count": 0}, "count selects no messages"),
+        ("PurgeMatching", {"all": True, "filter": {"job": "mail"}}, "cannot be used together"),
         ("RedriveMatching", {"filter": {}}, "the filter has no condition"),
         ("PurgeMatching", {"filter": {"group": "", "job": "mail"}}, "filter.group is empty"),
         ("PurgeMatching", {"filter": pb.MessageFilter.FromString(b"\x0a\x01a\xf8\x01\x01")}, "does not know field 31"),
@@ -268,6 +272,72 @@ async def test_large_matches_come_in_several_responses_and_none_is_skipped(clien
         [b"c", b"d"],
         [b"e"],
     ]
+
+
+# --- a change does not change its selection ---
+@pytest.mark.usefixtures("short_calls")
+@pytest.mark.parametrize("options", [{}, {"group_max_unacked": 3}, {"group_rate_limit": 2, "max_priority": 2}])
+@pytest.mark.parametrize("states", [[pb.MESSAGE_STATE_READY], [pb.MESSAGE_STATE_BLOCKED, pb.MESSAGE_STATE_LEASED]])
+@pytest.mark.parametrize("most", [None, 2])
+async def test_purge_by_state_deletes_exactly_what_a_search_has_found(
+    api: Api, client: Client, options: dict[str, int], states: list[int], most: int | None
+) -> None:
+    await call_as(client, "DeclareQueue", name="q", options=options)
+    async with connect(api) as broker:
+        await asyncio.gather(*(broker.publish("q", b"%d" % n, group=f"g{n % 7}") for n in range(42)))
+    await client.fetch("q", 2)
+    found, before = await find(client, states=states), await find(client)
+    responses = await scan(client, "PurgeMatching", name="q", filter={"states": states}, leased=True, count=most)
+    assert 0 < max(each.purged for each in responses) <= (most or len(found))
+    assert await find(client) == [each for each in before if each not in found]
+
+
+async def test_purge_of_ready_messages_spares_one_that_was_scheduled_at_the_count(
+    api: Api, client: Client, queue: None
+) -> None:
+    async with connect(api) as broker:
+        await broker.publish("q", b"scheduled", delay=5)
+        await broker.publish("q", b"counted")
+    cursor = (await call_as(client, "CountMessages", name="q")).progress.first_cursor
+    api.log.advance(6)
+    await scan(client, "PurgeMatching", cursor, name="q", filter={"states": [pb.MESSAGE_STATE_READY]})
+    assert await find(client) == [b"scheduled"]
+
+
+@pytest.mark.usefixtures("short_calls")
+async def test_redrive_of_ready_dead_letters_keeps_their_order_and_leaves_those_that_it_unblocks(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("failures", group_max_unacked=2)
+        await broker.create_queue("q", dead_letter_routing_key="failures")
+        await asyncio.gather(*(broker.publish("q", b"%d" % n, group=f"g{n % 4}", ttl=1) for n in range(20)))
+    api.log.advance(2)
+    ready = {"states": [pb.MESSAGE_STATE_READY]}
+    found = await find(client, "failures", **ready)
+    await scan(client, "RedriveMatching", name="failures", filter=ready)
+    assert (len(found), await find(client)) == (8, found)
+    monkeypatch.setattr(scans, "SELECTED_AT_ONCE_MAX", 7)
+    with refused("INVALID_ARGUMENT", "a count up to 7"):
+        await call_as(client, "RedriveMatching", name="failures", filter=ready)
+    assert (await call_as(client, "RedriveMatching", name="failures", filter=ready, count=7)).moved == 7
+
+
+async def test_audit_lines_have_the_filter_and_the_count(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scans, "SLICE_MESSAGES", 3)
+    monkeypatch.setattr(scans, "_BATCH_MESSAGES_MIN", 3)
+    monkeypatch.setattr(scans, "CALL_S", HANG_S)
+    await client.create_queue("q", retry_limit=1, dead_letter=True)
+    await client.publish_batch([("q", b"job")] * 5)
+    await client.batch_nack("q", [id_ for id_, _ in await client.fetch("q")])
+    wanted, metadata = {"contains": "job"}, (*client.metadata, ("syb-idempotency-key", "once"))
+    with capture_logs() as lines:
+        request = pb.RedriveMatchingRequest(name="q-dlq", filter=wanted)
+        await QueuesStub(client.channel).RedriveMatching(request, metadata=metadata, timeout=HANG_S)
+        await call_as(client, "PurgeMatching", name="q", filter=wanted, count=1)
+        await call_as(client, "PurgeQueue", name="q", all=True)
+    audited = [(each["action"], each.get("filter"), each["count"]) for each in lines if each["event"] == "administered"]
+    assert audited == [("Redrive", wanted, 3), ("Redrive", wanted, 2), ("Purge", wanted, 1), ("Purge", None, 4)]
 
 
 # --- redrives ---

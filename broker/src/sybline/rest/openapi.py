@@ -74,7 +74,7 @@ _REQUIRED: Final = {
     "sybline.v1.RecordBackupRequest": "id",
     "sybline.v1.PeekMessagesRequest": "name",
     "sybline.v1.PromoteMemberRequest": "id expected_version",
-    "sybline.v1.PurgeMatchingRequest": "name filter",
+    "sybline.v1.PurgeMatchingRequest": "name",
     "sybline.v1.PurgeQueueRequest": "name",
     "sybline.v1.PutPolicyRequest": "policy",
     "sybline.v1.PutRoleRequest": "name rights",

@@ -5,7 +5,7 @@ Publishing, consuming and logins are not audited.
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final, get_args
+from typing import Final, NamedTuple, get_args
 
 import structlog
 from msgspec import structs
@@ -14,7 +14,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.replies import AnyReply, Rejected
+from sybline.state_machine.replies import AnyReply, Moved, Rejected
 from sybline.state_machine.vhosts import change_batches
 
 log = structlog.get_logger(__name__)
@@ -94,6 +94,13 @@ _LOGGED_FIELDS: Final = (
 )
 
 
+class ScanAudit(NamedTuple):
+    """What the line of a purge or a redrive needs besides its command, which has only ids."""
+
+    filter: dict[str, object]
+    counted_before: int = 0  # The part of the reply's count that earlier lines have.
+
+
 async def audit_batch(call: Call, batch: commands.ChangeBatch, reply: AnyReply, vhost: str) -> None:
     """Like `audit_change`, for each change of a batch."""
     for part in change_batches.split_batch(batch):
@@ -102,12 +109,16 @@ async def audit_batch(call: Call, batch: commands.ChangeBatch, reply: AnyReply, 
         await asyncio.sleep(0)
 
 
-def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhost: str) -> None:
+def audit_change(
+    call: Call, command: commands.AnyCommand, reply: AnyReply, vhost: str, scan: ScanAudit | None = None
+) -> None:
     """Log the user, its virtual host, the change, the client's address, and the reason if the change was rejected."""
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
+    if isinstance(command, commands.Purge | commands.Redrive):
+        changed |= _describe_messages(reply, scan or ScanAudit({}))
     if (
         isinstance(command, commands.DeclareQueue | commands.ConfigureQueue)
         and command.definition
@@ -126,6 +137,11 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhos
     # Both commands serve one RPC, and readers of the log know it by this name.
     action = commands.ConfigureQueue if isinstance(command, commands.ChangeQueue) else type(command)
     _write_line(call, action.__name__, vhost=vhost, **changed, **outcome)
+
+
+def _describe_messages(reply: AnyReply, scan: ScanAudit) -> dict[str, object]:
+    count = reply.count - scan.counted_before if isinstance(reply, Moved) else 0
+    return {"filter": scan.filter, "count": count} if scan.filter else {"count": count}
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.publisher import MemberPublisher
-from sybline.service.audit import audit_batch, audit_change
+from sybline.service.audit import ScanAudit, audit_batch, audit_change
 from sybline.service.call import VHOST_KEY, Call, HttpContext, Token
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
@@ -175,7 +175,7 @@ class Gate:
             return b""
         return await self._log.barrier(deadline_s=call.remaining_s(), note=note)
 
-    async def propose(self, call: Call, command: AnyCommand) -> AnyReply:
+    async def propose(self, call: Call, command: AnyCommand, scan: ScanAudit | None = None) -> AnyReply:
         """Replicate a command and return the state machine's reply, which may be a rejection.
 
         Raises:
@@ -190,18 +190,18 @@ class Gate:
         vhost = self._api_context.vhost_name(call.caller.vhost)
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
-            audit_change(call, command, reply, vhost)
+            audit_change(call, command, reply, vhost, scan)
             if type(command) is ChangeBatch:  # A caller that leaves must not cut the audit log short.
                 await asyncio.shield(audit_batch(call, command, reply, vhost))
         return reply
 
-    async def execute(self, call: Call, command: AnyCommand) -> AnyReply:
+    async def execute(self, call: Call, command: AnyCommand, scan: ScanAudit | None = None) -> AnyReply:
         """Like `propose`, but raise a rejection as an error.
 
         Raises:
             CallError: the command was rejected and changed nothing (G-5).
         """
-        reply = await self.propose(call, command)
+        reply = await self.propose(call, command, scan)
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
         return reply

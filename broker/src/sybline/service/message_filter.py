@@ -41,6 +41,20 @@ class MessageFilter(NamedTuple):
         """Whether the body or the headers of a message decide."""
         return bool(self.headers or self.contains or self.job or self.job_id or self.error)
 
+    @property
+    def possible_states(self) -> frozenset[str]:
+        """The states in which a message can match; empty for all."""
+        return self.states or frozenset([peeking.LEASED] if self.holder else [])
+
+    def describe(self) -> dict[str, object]:
+        """Return the conditions under their names in the API, for the audit log."""
+        conditions = self._asdict() | {
+            "headers": dict(self.headers),
+            "states": sorted(_STATE_LABELS.get(each, each) for each in self.states),
+            "session": self.holder.hex(),
+        }
+        return {name: value for name, value in conditions.items() if value and name != "holder"}
+
     def preselect(self, messages: list[ScannedMessage], *, by_group: bool) -> list[ScannedMessage]:
         """Return the messages that the state does not rule out. `by_group` says that they have their groups' hashes."""
         if self.group and by_group:
@@ -65,6 +79,10 @@ class MessageFilter(NamedTuple):
             return False
         if self.error and self.error not in _read_error(message, content):
             return False
+        return self.is_text_stored(message, content) or content.has_decoded_text(self.contains)
+
+    def is_text_stored(self, message: ScannedMessage, content: MessageContent) -> bool:
+        """Return whether the message meets `contains` without decoding its body."""
         text = self.contains
         return (
             not text

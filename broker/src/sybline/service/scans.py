@@ -22,7 +22,7 @@ from sybline.service.validation import invalid
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.sizes import OWN_SIZES, average_size
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.queues.peeking import LEASED, RETAINED
+from sybline.state_machine.queues.peeking import BLOCKED, LEASED, READY, RETAINED, SCHEDULED
 from sybline.state_machine.queues.scanning import ScanBounds, ScannedMessage, Selection
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.streams.segments import RetainedRange
@@ -36,6 +36,7 @@ _TRAFFIC_S: Final = 1.0  # The log has traffic for this long after an entry.
 _READ_BYTES: Final = 2 * limits.MIB  # The size of the log entries that one read keeps in memory, roughly.
 _HEADER_BYTES: Final = 1 * limits.KIB  # What that estimate assumes for the headers of a message.
 _BATCH_MESSAGES_MIN: Final = 300  # With one more slice, a batch still fits into one command.
+SELECTED_AT_ONCE_MAX: Final = 20_000  # A member redrives this many in a few seconds.
 _GROUPS_PER_TURN: Final = 5_000
 _RETRY_S: Final = CALL_S
 _CURSOR: Final = struct.Struct(">5Q")  # The next place, and the bounds.
@@ -108,6 +109,8 @@ class Scan:
         self.is_stream = scanner.machine().stream(self._bounds.number) is not None
         self.scanned, self.total = 0, scanner.machine().count_messages(self.key)
         self._group_names = {0: ""}  # By hash.
+        self.first_cursor = self.cursor_at(0)
+        self._window = 0  # How many places the next slice tries to cover, if the scan runs from the tail.
 
     def _decode_cursor(self, cursor: str) -> tuple[int, ScanBounds]:
         try:
@@ -140,9 +143,8 @@ class Scan:
         now_s = asyncio.get_running_loop().time
         ends_s = now_s() + min(CALL_S, self._call.remaining_s() / 4)
         names = [each.name for each in fields]
-        states = wanted.states or ({LEASED} if wanted.holder else ())
         selection = Selection(
-            states, wanted.holder, bool(wanted.group) or GROUP in names, STATE in names, spares_arrivals
+            wanted.possible_states, wanted.holder, bool(wanted.group) or GROUP in names, STATE in names, spares_arrivals
         )
         while not self.is_complete:
             await self._scanner.wait_for_turn()
@@ -153,10 +155,59 @@ class Scan:
             if now_s() >= ends_s:
                 return
 
-    async def batches(self, wanted: MessageFilter) -> AsyncIterator[list[Match]]:
-        """Like `slices`, for a purge or a redrive: sparse matches are joined, because each batch costs a commit."""
+    async def batches_to_purge(
+        self, wanted: MessageFilter, fields: Sequence[CountedField]
+    ) -> AsyncIterator[list[Match]]:
+        """Yield the matches in an order in which deleting them does not change what else matches.
+
+        A deletion unblocks later messages of its group, and lets consumers take later ones. If the filter would notice
+        that, the scan runs from the tail, and so has passed them by then.
+        """
+        states = wanted.possible_states
+        if self._notices_unblocking(wanted) or (LEASED in states and READY not in states):
+            self._window = self._bounds.end
+        async for batch in self._batches(wanted, fields):
+            yield sorted(batch, reverse=True) if self._window else batch
+
+    async def batches_to_redrive(self, wanted: MessageFilter, count: int) -> AsyncIterator[list[Match]]:
+        """The same for a redrive of `count` messages, or of all if that is 0.
+
+        It must keep their order, so it cannot run from the tail. It selects all of them before it moves the first.
+        """
+        if READY not in wanted.states or not self._notices_unblocking(wanted):
+            async for batch in self._batches(wanted):
+                yield batch
+            return
+        found, ends_s = list[Match](), self._call.remaining_s() / 2
+        while not self.is_complete and not 0 < count <= len(found):
+            found += [each async for batch in self._batches(wanted) for each in batch]
+            if min(count or len(found), len(found)) > SELECTED_AT_ONCE_MAX or self._call.remaining_s() < ends_s:
+                text = "too many ready messages to select in one call; add the state blocked, or a count up to {}"
+                raise invalid("filter", text, SELECTED_AT_ONCE_MAX)
+        if 0 < count < len(found):
+            self.continue_at(found[count])
+            del found[count:]
+        for start in range(0, len(found), _BATCH_MESSAGES_MIN):
+            yield found[start : start + _BATCH_MESSAGES_MIN]
+
+    def _notices_unblocking(self, wanted: MessageFilter) -> bool:
+        queue = self.machine().queue(self.key)
+        return queue is not None and queue.blocked > 0 and (READY in wanted.states) != (BLOCKED in wanted.states)
+
+    def continue_at(self, match: Match) -> None:
+        """Leave a match, and those yielded after it, to the next call."""
+        if self._window:
+            self._bounds = self._bounds._replace(end=match.place + 1)
+        else:
+            self.place = match.place
+
+    async def _batches(self, wanted: MessageFilter, fields: Sequence[CountedField] = ()) -> AsyncIterator[list[Match]]:
+        """Like `slices`, for a change: sparse matches are joined, because each batch costs a commit."""
+        # Spare those that have become due since the start: a count has not included them, or they are at the tail.
+        if self._window or (wanted.states and SCHEDULED not in wanted.states):
+            self._bounds = self._bounds._replace(scheduled=0)
         batch: list[Match] = []
-        async for matches in self.slices(wanted, spares_arrivals=True):
+        async for matches in self.slices(wanted, fields, spares_arrivals=True):
             batch += matches
             if len(batch) >= _BATCH_MESSAGES_MIN:
                 yield batch
@@ -164,10 +215,26 @@ class Scan:
         if batch:
             yield batch
 
+    async def _list_last_slice(self, selection: Selection) -> list[ScannedMessage]:
+        """List the last messages, and end the scan before them. Places are sparse, so it must search for them."""
+        end = self._bounds.end
+        start = max(self.place, end - self._window)
+        while True:
+            listed, reached = self.machine().scan(self.key, self._bounds, start, selection, SLICE_MESSAGES)
+            if reached >= end:
+                break
+            start = max(reached, (start + end) // 2)
+            await self._scanner.wait_for_turn()
+        self._window, self._bounds = 2 * (end - start), self._bounds._replace(end=start)
+        return listed
+
     async def _scan_queue(
         self, wanted: MessageFilter, fields: Sequence[CountedField], selection: Selection
     ) -> list[Match]:
-        listed, self.place = self.machine().scan(self.key, self._bounds, self.place, selection, SLICE_MESSAGES)
+        if self._window:
+            listed = await self._list_last_slice(selection)
+        else:
+            listed, self.place = self.machine().scan(self.key, self._bounds, self.place, selection, SLICE_MESSAGES)
         self.scanned += len(listed)
         listed = wanted.preselect(listed, by_group=True)
         if wanted.needs_content or any(each.needs_content for each in fields):

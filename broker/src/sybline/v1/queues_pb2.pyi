@@ -829,26 +829,34 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[str] = ..., messages: _Optional[int] = ...) -> None: ...
 
 class PurgeMatchingRequest(_message.Message):
-    __slots__ = ("name", "filter", "cursor", "leased")
+    __slots__ = ("name", "filter", "cursor", "leased", "count", "all", "decode")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    ALL_FIELD_NUMBER: _ClassVar[int]
+    DECODE_FIELD_NUMBER: _ClassVar[int]
     name: str
     filter: MessageFilter
     cursor: str
     leased: bool
-    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., leased: _Optional[bool] = ...) -> None: ...
+    count: int
+    all: bool
+    decode: bool
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., leased: _Optional[bool] = ..., count: _Optional[int] = ..., all: _Optional[bool] = ..., decode: _Optional[bool] = ...) -> None: ...
 
 class PurgeMatchingResponse(_message.Message):
-    __slots__ = ("purged", "kept", "progress")
+    __slots__ = ("purged", "kept", "progress", "kept_encoded")
     PURGED_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    KEPT_ENCODED_FIELD_NUMBER: _ClassVar[int]
     purged: int
     kept: int
     progress: ScanProgress
-    def __init__(self, purged: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
+    kept_encoded: int
+    def __init__(self, purged: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ..., kept_encoded: _Optional[int] = ...) -> None: ...
 
 class RedriveMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "count", "target")

@@ -272,7 +272,8 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PurgeMatching(self, request, context):
-        """Delete the matching messages. Also needs PurgeQueue.
+        """Delete the matching messages. Also needs PurgeQueue. After OUTCOME_UNKNOWN, count again in place of a retry if the
+        request has a count, a state or a session: the retry could delete further messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -11,6 +11,7 @@ from sybline.api.admin.stored_messages import BODIES_BYTES_MAX, describe_content
 from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
 from sybline.api.delivery_columns import dead_letter_to_proto
+from sybline.service.audit import ScanAudit
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.errors import call_error
@@ -214,23 +215,27 @@ class MessageAdministration:
             raise invalid("filter", "only ready and blocked dead letters can be redriven")
         # A message that was published to a queue's own dead-letter queue moves too, as it does without a filter.
         is_own = scan.machine().is_own_dead_letter_queue(scan.key)
+        selected = only._replace(states=states, only_dead_letters=not is_own)
         with self._scanner.admit():
-            async for found in scan.batches(only._replace(states=states, only_dead_letters=not is_own)):
+            async for found in scan.batches_to_redrive(selected, count):
                 matches = found[: max(0, count - moved)] if count else found
                 if positions := to_position_ranges(each.id for each in matches):
                     wanted = moved + len(matches)
-                    moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)
+                    moved = await self._redrive(call, replace(command, positions=positions), moved, wanted, only)
                     kept += len(self._machine().existing_message_ids(scan.key, positions)) if moved < wanted else 0
                 if len(matches) < len(found):
-                    scan.place = found[len(matches)].place
+                    scan.continue_at(found[len(matches)])
                 if len(matches) < len(found) or 0 < count <= moved:
                     break
         return moved, kept
 
-    async def _redrive(self, call: Call, command: Redrive, moved: int, wanted: int) -> int:
+    async def _redrive(
+        self, call: Call, command: Redrive, moved: int, wanted: int, only: MessageFilter | None = None
+    ) -> int:
         """Execute one Redrive command for up to `wanted - moved` messages, and return the new total moved."""
         uncounted = 0 if command.idempotency_key else moved  # With a key, the state machine keeps the total.
-        reply = await self._gate.execute(call, replace(command, amount=wanted - uncounted))
+        audited = ScanAudit({} if only is None else only.describe(), moved - uncounted)
+        reply = await self._gate.execute(call, replace(command, amount=wanted - uncounted), audited)
         assert isinstance(reply, Moved)
         return uncounted + reply.count
 

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 from typing import Final
 
 from google.protobuf.message import Message
@@ -10,22 +11,26 @@ from sybline import limits
 from sybline.api.admin.messages import STATES, MessageAdministration, read_page_size, to_position_ranges
 from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
+from sybline.service.audit import ScanAudit
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
+from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
-from sybline.service.message_filter import REASONS, MessageFilter, check_header_name, find_counted_fields
+from sybline.service.message_filter import REASONS, CountedField, MessageFilter, check_header_name, find_counted_fields
 from sybline.service.scans import Match, Scan
 from sybline.service.validation import check_known_fields, check_queue_name, invalid
 from sybline.state_machine.commands import Purge
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.peeking import LEASED
+from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 _STATES_BY_NUMBER: Final = {number: state for state, number in STATES.items()}
 _TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error")
+_ENCODED: Final = "encoded"
 _GROUPS_SHOWN: Final = 10
 _GROUPS_SHOWN_MAX: Final = 1_000
 
@@ -39,10 +44,12 @@ class ScanMethods:
         self._gate, self._scanner = services.gate, services.scanner
         self._messages, self._streams = messages, streams
 
-    async def _begin(self, call: Call, request: Message, name: str, cursor: str = "") -> Scan:
+    async def _begin(
+        self, call: Call, request: Message, name: str, cursor: str = "", action: Action = Action.PEEK_QUEUE
+    ) -> Scan:
         check_known_fields(request, "request")
         check_queue_name(name, field="name")
-        await self._gate.catch_up_and_authorize(call, PerformAction(Action.PEEK_QUEUE, (name,)))
+        await self._gate.catch_up_and_authorize(call, PerformAction(action, (name,)))
         return Scan(self._scanner, call, name, cursor)
 
     async def find_messages(self, call: Call, request: pb.FindMessagesRequest) -> bytes:
@@ -82,23 +89,30 @@ class ScanMethods:
 
     async def purge_matching(self, call: Call, request: pb.PurgeMatchingRequest) -> bytes:
         """Delete the next matching messages."""
-        wanted = _read_filter(request.filter, instead="PurgeQueue")
-        scan = await self._begin(call, request, request.name, request.cursor)
+        wanted = _read_purge_filter(request)
+        action = Action.PURGE_QUEUE if request.all else Action.PEEK_QUEUE
+        scan = await self._begin(call, request, request.name, request.cursor, action)
         await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
         if scan.is_stream:
             advice = "a purge; lower its retention, or delete it"
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, (advice,)))
         # A consumer may take a message between the scan and the commit. It then stays, unless it still matches.
         with_leased = request.leased and (not wanted.states or LEASED in wanted.states)
-        response = pb.PurgeMatchingResponse()
+        response, audited = pb.PurgeMatchingResponse(), ScanAudit(wanted.describe())
+        why_kept = CountedField("kept", partial(_why_kept, wanted, with_leased, request.decode))
         with self._scanner.admit():
-            async for matches in scan.batches(wanted):
-                positions = to_position_ranges(each.id for each in matches)
-                reply = await self._gate.execute(call, Purge(call.caller, request.name, with_leased, positions))
-                assert isinstance(reply, Moved)
-                response.purged += reply.count
-                if reply.count < len(matches):
-                    response.kept += len(self._scanner.machine().existing_message_ids(scan.key, positions))
+            async for found in scan.batches_to_purge(wanted, [why_kept]):
+                if ids := _choose_purged(scan, found, request.count, response):
+                    positions = to_position_ranges(ids)
+                    command = Purge(call.caller, request.name, with_leased, positions)
+                    reply = await self._gate.execute(call, command, audited)
+                    assert isinstance(reply, Moved)
+                    is_last = response.purged + len(ids) == request.count
+                    response.purged += reply.count
+                    if reply.count < len(ids):
+                        response.kept += len(self._scanner.machine().existing_message_ids(scan.key, positions))
+                    if is_last:
+                        break
         response.progress.CopyFrom(_describe_progress(scan))
         return response.SerializeToString()
 
@@ -127,6 +141,39 @@ class ScanMethods:
             largest, total = await scan.largest_groups(request.count or _GROUPS_SHOWN)
         groups = [pb.Group(name=name, messages=messages) for name, messages in largest]
         return pb.ListGroupsResponse(groups=groups, total=total).SerializeToString()
+
+
+def _read_purge_filter(request: pb.PurgeMatchingRequest) -> MessageFilter:
+    if request.HasField("count") and not request.count:
+        raise invalid("count", "count selects no messages; leave it out to delete all that match")
+    if request.all and request.filter.ByteSize():
+        raise invalid("all", "all and filter cannot be used together")
+    return MessageFilter() if request.all else _read_filter(request.filter, instead="PurgeQueue")
+
+
+def _why_kept(
+    wanted: MessageFilter, with_leased: bool, decodes: bool, message: ScannedMessage, content: MessageContent
+) -> str:
+    """Return why a purge keeps a match, or "". Release 0.7.0 decoded no body, and its scripts must not delete more."""
+    if not (decodes or wanted.is_text_stored(message, content)):
+        return _ENCODED
+    return LEASED if message.state == LEASED and not with_leased else ""
+
+
+def _choose_purged(scan: Scan, found: list[Match], count: int, response: pb.PurgeMatchingResponse) -> list[int]:
+    """Return the ids to delete, up to the request's `count`, and add the kept matches to the response."""
+    ids: list[int] = []
+    for each in found:
+        if each.values == [_ENCODED]:
+            response.kept_encoded += 1
+        elif each.values == [LEASED]:
+            response.kept += 1
+        elif count and response.purged + len(ids) == count:
+            scan.continue_at(each)
+            break
+        else:
+            ids.append(each.id)
+    return ids
 
 
 class _Tally:
@@ -161,7 +208,7 @@ def _describe_progress(scan: Scan) -> pb.ScanProgress:
     return pb.ScanProgress(
         complete=scan.is_complete,
         cursor="" if scan.is_complete else scan.cursor_at(scan.place),
-        first_cursor=scan.cursor_at(0),
+        first_cursor=scan.first_cursor,
         scanned=scan.scanned,
         total=scan.total,
     )
