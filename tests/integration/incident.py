@@ -78,7 +78,7 @@ async def delete_the_flood(page: Page) -> None:
     await page.get_by_role("link", name="acme").click()
     await expect(page.get_by_text("The first 50 that match. There may be more.")).to_be_visible()
     await page.get_by_label("Search messages").press("End")
-    await page.keyboard.type(" job:crm.sync\n")
+    await page.keyboard.type(" job:crm.sync")
     await page.get_by_role("button", name="Delete matching").click()
     await expect(page.get_by_role("dialog")).to_contain_text("Matching: 300 messages.")
     await expect(page.locator("dialog .command code")).to_have_text(

@@ -83,6 +83,36 @@ async def test_partial_counts_say_so_and_users_texts_stay_text(
     await expect(page.get_by_role("button", name="Delete matching")).to_be_hidden()
 
 
+async def test_actions_use_the_typed_search_and_stop_at_the_confirmed_number(page: Page, api: Api) -> None:
+    async with connect(api) as broker, api.client() as worker:
+        await broker.create_queue("q", dead_letters=True)
+        await broker.publish_many("q", [b"job one", b"job two"] * 3, ttl=1)
+        api.log.advance(2)
+        held = [id_ for id_, _ in await worker.fetch("q-dlq", 2)]
+        await log_in(page)
+        await move_to(page, "/queues?name=q-dlq&q=job")
+        more = "1 more match now, beyond those that you confirmed."
+        for id_, text, action in zip(held, ("one", "two"), ("Redrive", "Delete"), strict=True):
+            await expect(page.get_by_role("button", name=f"{action} matching")).to_be_visible()
+            await page.get_by_label("Search messages").fill(text)
+            await page.get_by_role("button", name=f"{action} matching").click()
+            await expect(page.get_by_role("dialog")).to_contain_text(f"--contains {text}")
+            await worker.nack("q-dlq", id_)
+            if action == "Redrive":
+                await fill(page, "Redrive", f"2 messages moved. {more}")
+        await page.get_by_label("Type q-dlq").fill("q-dlq")
+        await fill(page, "Delete the messages", f"2 messages deleted. {more}")
+        await page.get_by_label("Search messages").fill("job:a job:b")
+        await page.get_by_role("button", name="Delete matching").click()
+        await expect(page.get_by_text("The search has two conditions on job.")).to_be_visible()
+        await move_to(page, "/queues?name=q")
+        await page.get_by_role("button", name="Purge").click()
+        await page.get_by_label("Type q").fill("q")
+        await broker.publish("q", b"later")
+        await fill(page, "Delete the messages", f"2 messages deleted. {more}")
+    assert (total(api), total(api, "q-dlq")) == (1, 2)
+
+
 async def test_consumer_links_to_its_running_jobs(page: Page, api: Api) -> None:
     async with connect(api) as broker, api.client() as worker:
         await broker.create_queue("q")

@@ -316,7 +316,7 @@ def _summarise_vhost(listing: VhostQueues, rows: Sequence[ShownQueue]) -> dict[s
     return {
         "name": listing.vhost.name,
         "queues": len(rows),
-        **{key: sum(row[key] or 0 for row in rows) for key in ("ready", "in", "out")},
+        **{key: sum(row[key] or 0 for row in rows) for key in ("ready", "blocked", "in", "out")},
         "troubles": Counter(each["kind"] for row in rows for each in row["troubles"]),
         "limits": describe_vhost_limits(listing.vhost),
     }

@@ -194,6 +194,7 @@ def _consumer_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueuePr
     elif not (queue.counts.consumers or describe_delivery_throttle(queue)):  # Those that get nothing are not counted.
         yield QueueProblem(QueueProblemKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
+        states = "ready or blocked" if queue.counts.blocked else "ready"
         yield QueueProblem(
-            QueueProblemKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out."
+            QueueProblemKind.GROWING, f"{ready:,} {states}; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out."
         )

@@ -1,8 +1,9 @@
-// The dialogs that delete or redrive the messages of a search. Each says first how many match.
+// The dialogs that delete or redrive many messages. Each says first how many, and then stops at that number.
+import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { count, messages } from "./dom.js";
 import { redriveDialog } from "./redrive.js";
-import { Counts, filterFlags, scan, withTotal } from "./scan.js";
+import { callWhenFree, Counts, filterFlags, scan, withTotal } from "./scan.js";
 
 const REDRIVABLE = ["MESSAGE_STATE_READY", "MESSAGE_STATE_BLOCKED"];
 
@@ -18,32 +19,103 @@ async function countMatches(name, filter, by, say) {
   return isComplete && say(result) ? counts : null;
 }
 
-/** Count the matching messages, and offer to delete those. `done` is called after a change. */
-export async function deleteMatching({ name, filter, say, done }) {
-  const counts = await countMatches(name, filter, "state", say);
-  if (!counts?.matched) return;
-  const unacked = counts.of("state", "unacked"),
-    held = unacked ? `, of which ${count(unacked)} are unacked` : "";
+/** Return the number of messages in all states. */
+export const countHeld = (counts) =>
+  ["ready", "leased", "waiting", "delayed", "scheduled", "retained"].reduce((sum, key) => sum + Number(counts[key] ?? 0), 0);
+
+const describeOthers = (more) => (more > 0 ? ` ${count(more)} more match now, beyond those that you confirmed.` : "");
+
+/** Return whether a member has rejected a purge because it has no count yet, as before release 0.8.0. */
+const isTooOld = (error) => error.status === 501 || /does not know field|has no condition/.test(error.message);
+
+/** Delete up to `request.count` messages, or all that match if there is none. Return how many. */
+async function purge(request, progress) {
+  let purged = 0;
+  function take(response) {
+    purged += Number(response.purged);
+    if (request.count) request.count -= Number(response.purged);
+    return progress(`${count(purged)} deleted …`) && request.count !== 0;
+  }
+  if (request.count !== 0) await withTotal(scan("PurgeMatching", request, take), () => purged, "deleted");
+  return purged;
+}
+
+/**
+ * Open the dialog of a purge.
+ * seen: The {total, unacked} that `text` names. `recount(progress)` returns the same as of now, or null if it is stopped.
+ * select(): Returns the fields of PurgeMatching that select the messages.
+ * withoutCount(leased, progress): Deletes them on a member that is too old, and returns how many.
+ */
+function purgeDialog({ name, title, text, filter = {}, seen, recount, select, withoutCount, done }) {
+  let hasRun = false;
+  async function run({ leased }, progress) {
+    if (hasRun) throw new Error("Some messages may be deleted already. Close this dialog, and count again.");
+    hasRun = true;
+    const deletable = ({ total, unacked }) => total - (leased ? 0 : unacked);
+    const request = { name, leased, count: deletable(seen), ...(await select()) };
+    const purged = await purge(request, progress).catch(async (error) => {
+      if (!isTooOld(error) || request.count < deletable(seen)) throw error;
+      const now = await recount(progress);
+      if (now && deletable(now) <= request.count && !filter.states && !filter.session) return withoutCount(leased, progress);
+      throw new Error("Nothing was deleted: a member before 0.8.0 cannot stop at the confirmed number. Use the command.");
+    });
+    const left = (await withTotal(recount(progress), () => purged, "deleted")) ?? { total: 0, unacked: 0 };
+    const kept = !leased && left.unacked ? ` ${messages(left.unacked)} kept, because consumers have them.` : "",
+      running = leased && purged ? " The jobs of unacked ones may still run." : "";
+    return `${messages(purged)} deleted.${kept}${running}${describeOthers(deletable(left))}`;
+  }
   ask({
-    title: `Delete the matching messages of ${name}`,
-    text: `Matching: ${messages(counts.matched)}${held}. They will be lost. Messages that arrive from now on stay.`,
+    title,
+    text,
     typed: name,
     fields: [{ name: "leased", label: "Also delete unacked messages", type: "checkbox" }],
     action: "Delete the messages",
     danger: true,
     shown: ({ leased }) => command("queues purge", name, ...filterFlags(filter), ["--unacked", leased]),
-    async run({ leased }, progress) {
-      let purged = 0,
-        kept = 0;
-      function take(response) {
-        purged += Number(response.purged);
-        kept += Number(response.kept);
-        return progress(`${count(purged)} of ${count(counts.matched)} deleted …`);
-      }
-      const request = { name, filter, leased, cursor: counts.progress.first_cursor };
-      await withTotal(scan("PurgeMatching", request, take), () => purged, "deleted");
-      return `${messages(purged)} deleted.${kept ? ` ${messages(kept)} kept, because consumers have them.` : ""}`;
-    },
+    run,
+    done,
+  });
+}
+
+/** Offer to delete the messages that the queue's `counts` show. `lost(number)` describes that loss. */
+export function deleteAll({ name, counts, lost, done }) {
+  const sizeOf = (each) => ({ total: countHeld(each), unacked: Number(each.leased) }),
+    seen = sizeOf(counts);
+  // No message of a queue is retained, so this only gets a cursor that spares later ones. The count holds without it.
+  const marked = can("PeekQueue", name)
+    ? callWhenFree("CountMessages", { name, filter: { states: ["retained"] } }).catch(() => null)
+    : null;
+  purgeDialog({
+    name,
+    title: `Purge ${name}`,
+    text: lost(seen.total - seen.unacked) + (seen.unacked ? ` ${count(seen.unacked)} more are unacked.` : ""),
+    seen,
+    recount: async () => sizeOf((await call("Queues/GetQueue", { name })).queue.counts),
+    select: async () => ({ all: true, cursor: (await marked)?.progress.first_cursor }),
+    withoutCount: async (leased) => Number((await call("Queues/PurgeQueue", { name, leased, all: true })).purged),
+    done,
+  });
+}
+
+/** Count the matching messages, and offer to delete those. `done` is called after a change. */
+export async function deleteMatching({ name, filter, say, done }) {
+  async function recount(progress) {
+    const counts = await countMatches(name, filter, "state", progress);
+    return counts && { total: counts.matched, unacked: counts.of("state", "unacked"), cursor: counts.progress.first_cursor };
+  }
+  const seen = await recount(say);
+  if (!seen?.total) return;
+  const { total, unacked, cursor } = seen,
+    held = unacked ? `, of which ${count(unacked)} are unacked` : "";
+  purgeDialog({
+    name,
+    title: `Delete the matching messages of ${name}`,
+    text: `Matching: ${messages(total)}${held}. They will be lost. Messages that arrive from now on stay.`,
+    filter,
+    seen,
+    recount,
+    select: () => ({ filter, cursor, decode: true }),
+    withoutCount: (leased, progress) => purge({ name, filter, cursor, leased }, progress),
     done,
   });
 }
@@ -52,9 +124,12 @@ export async function deleteMatching({ name, filter, say, done }) {
 export async function redriveMatching({ name, filter, origin, say, done }) {
   const states = REDRIVABLE.filter((state) => filter.states?.includes(state) ?? true);
   if (!states.length) throw new Error("Only ready and blocked dead letters can be redriven.");
-  const counts = await countMatches(name, { ...filter, states }, "reason", say);
+  const recount = (progress) => countMatches(name, { ...filter, states }, "reason", progress);
+  const lettersOf = (counts) => (counts ? counts.matched - (origin === null ? counts.of("reason", "") : 0) : 0);
+  const counts = await recount(say);
   if (!counts?.matched) return;
-  const total = counts.matched - (origin === null ? counts.of("reason", "") : 0);
+  const total = lettersOf(counts);
   if (!total) throw new Error("None of the matching messages is a dead letter.");
-  redriveDialog({ queue: name, origin, total, done, filter, cursor: counts.progress.first_cursor });
+  const describeRest = async (progress) => describeOthers(lettersOf(await recount(progress)));
+  redriveDialog({ queue: name, origin, total, done, filter, cursor: counts.progress.first_cursor, describeRest });
 }

@@ -121,7 +121,7 @@ export function messageTable(name, onChange) {
     oninput: () => box.value || search(""),
   });
   const mayPeek = can("PeekQueue", name);
-  let request, shown, start, source;
+  let request, searched, shown, start, source;
 
   /** Return a button that does something to one message. */
   function act(message, title, text, line, method, kind) {
@@ -158,10 +158,13 @@ export function messageTable(name, onChange) {
   /** Return a button that does something to all messages of the search. */
   function actOnAll(label, open, kind) {
     async function onclick() {
+      if (box.value !== searched) search(box.value.trim()); // It was typed without Enter.
       const own = request;
+      if (!own?.filter) return;
       function say(text) {
-        if (isCurrent(own)) setText(note, text);
-        return isCurrent(own);
+        const isSame = box.value === searched;
+        if (isCurrent(own)) setText(note, isSame ? text : "The search has changed, so nothing was done.");
+        return isCurrent(own) && isSame;
       }
       made.disabled = true;
       await open({ name, filter: own.filter, origin: source.origin, say, done: onChange }).catch((e) => say(e.message));
@@ -232,6 +235,7 @@ export function messageTable(name, onChange) {
   function begin() {
     if (!mayPeek) return setText(note, "You have no permission to peek at this queue's messages.");
     shown = 0;
+    searched = box.value;
     try {
       const filter = parseFilter(box.value);
       request = { name, page_size: PAGE, start, body_bytes_max: BODY_BYTES, ...(filter && { filter }) };

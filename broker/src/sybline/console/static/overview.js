@@ -34,7 +34,7 @@ export function overviewPage(main) {
     backup = h("p.backup"),
     membersTitle = h("h2.over", { hidden: true }, "Members");
   const flow = flowChart(),
-    depth = depthChart("Ready in all queues"),
+    depth = depthChart("Ready and blocked in all queues"),
     vhosts = vhostSummary(),
     title = h("h2");
   main.append(

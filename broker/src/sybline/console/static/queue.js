@@ -20,7 +20,7 @@ const BINDINGS_SHOWN = 100;
 const rejected = (counts) =>
   Object.entries(counts).reduce((sum, [reason, each]) => sum + (reason === "skipped" ? 0 : Number(each)), 0);
 const STATS = {
-  Ready: (shown) => count(shown.ready),
+  Ready: (shown) => count(shown.ready - shown.blocked),
   Unacked: (shown) => count(shown.leased),
   "In / s": (shown) => rate(shown.in),
   "Out / s": (shown) => rate(shown.out),
@@ -98,7 +98,7 @@ export function queuePage(main, name) {
     figures.replaceChildren(...stats.map(([label, value]) => h("div", h("dt", label), h("dd", value))));
   }
   showFigures(STATS);
-  let depth = depthChart("Ready messages"),
+  let depth = depthChart("Ready and blocked messages"),
     flow = flowChart();
   const charts = h("div.charts", depth.figure, flow.figure),
     waiting = messageTable(name, refresh),

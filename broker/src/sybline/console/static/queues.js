@@ -50,7 +50,7 @@ export function queuesPage(main) {
   let shown = []; // Those of them that are drawn.
   let most = STEP; // rows
 
-  const totals = ["Ready", "In / s", "Out / s", "Need attention"].map((label) => ({
+  const totals = ["Ready and blocked", "In / s", "Out / s", "Need attention"].map((label) => ({
     label,
     value: h("b", "–"),
     more: h("small"),
@@ -139,8 +139,8 @@ export function queuesPage(main) {
 
   function draw(q) {
     const { cells, note, ready, held, moves, spark, row } = viewOf(q);
-    setText(ready, count(q.ready));
-    const others = [q.blocked && `${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
+    setText(ready, count(q.ready - q.blocked));
+    const others = [q.blocked && `+${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
     if ("retained" in q) others.push(`${short(q.retained)} retained`);
     setText(held, others.filter(Boolean).join(", "));
     setText(cells.in, rate(q.in));

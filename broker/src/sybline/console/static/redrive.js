@@ -55,8 +55,10 @@ async function moveMatching(request, add, vhost) {
  * Open the dialog for a queue with dead letters. `done` is called after messages moved.
  * origin: the queue that they came from; "" if it is deleted, and null if they came through an exchange.
  * filter, cursor: If `total` counts the matches of a search, its filter and the first cursor of that count.
+ * describeRest(say): Returns a sentence on the matches that are left afterwards.
  */
-export function redriveDialog({ queue, origin, total, done, filter, cursor, vhost = namedVhost() }) {
+export function redriveDialog({ queue, origin, total, done, filter, cursor, describeRest, vhost = namedVhost() }) {
+  let moved = 0; // Also by an attempt that has failed, so that the next one moves only the rest.
   const [where, hint] = describeTarget(origin);
   const filterOf = (reason) => filter ?? (reason ? { reason } : null);
   const what = filter ? `Matching in ${queue}: ${messages(total)}` : `${queue} has ${messages(total)} to redrive`;
@@ -93,17 +95,17 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, vhos
         ["--vhost", vhost],
       ),
     async run({ count: wanted, target, reason }, say) {
-      let moved = 0;
       function add(more) {
         moved += more;
         return say(`${count(moved)} of ${count(Number(wanted))} moved …`);
       }
-      const request = { name: queue, count: Number(wanted), target };
+      const request = { name: queue, count: Number(wanted) - moved, target };
       const steps = filterOf(reason)
         ? moveMatching({ ...request, filter: filterOf(reason), cursor }, add, vhost)
         : moveOldest(request, add, vhost);
       const others = await withTotal(steps, () => moved, "moved");
-      return `${messages(moved)} moved${others}.`;
+      const rest = describeRest && !others ? await withTotal(describeRest(say), () => moved, "moved") : "";
+      return `${messages(moved)} moved${others}.${rest}`;
     },
     done,
   });

@@ -48,7 +48,7 @@ const drawSummary = (vhost) =>
     h("td.text", h("a", { href: pathIn(vhost, "queues") }, vhost.name)),
     h("td.text", describeProblems(vhost) ? h("span.warn", describeProblems(vhost)) : "none"),
     h("td.n.wide", count(vhost.queues)),
-    h("td.n", count(vhost.ready)),
+    h("td.n", count(vhost.ready - vhost.blocked)),
     h("td.n.wide", rate(vhost.in)),
     h("td.n.wide", rate(vhost.out)),
   );
