@@ -8,15 +8,18 @@ from typing import Any
 import pytest
 
 from sybline.cli.commands import queue_messages
+from sybline.cli.commands.filter_flags import format_filter
 from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.signals import StoppedBySignal
 from sybline.service import scans
+from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.python_client import connect, total
 
 ERROR = "KeyError: \x1b[2J"
+MORE = "\nsybline: note: {} more match now, beyond those that you confirmed"
 
 
 @pytest.fixture(autouse=True)
@@ -98,9 +101,54 @@ async def test_purge_says_how_many_match_and_spares_what_arrives_while_it_asks(
     status, said = await typed("queues purge q --group acme --job sync")
     assert (status, "Messages that match: 4. " in said, total(api)) == (2, True, 12)
     asked = answer_yes(monkeypatch, api, meanwhile=13)
-    assert await typed("queues purge q --group acme --header task=sync") == (0, "4 messages deleted")
+    assert await typed("queues purge q --group acme --header task=sync") == (0, f"4 messages deleted{MORE.format(1)}")
     assert await typed("queues purge q --job none") == (0, "0 messages deleted")
     assert (asked, total(api)) == (["Messages that match: 4. Delete messages of queue q? [y/N] "], 9)
+
+
+async def test_purge_without_a_filter_spares_what_arrives_while_it_asks(
+    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answer_yes(monkeypatch, api, meanwhile=13)
+    assert await typed("queues purge q") == (0, f"12 messages deleted{MORE.format(1)}")
+    assert "job-13" in (await typed("queues peek q"))[1]
+
+
+@pytest.mark.parametrize(("command", "done"), [("purge", "deleted"), ("redrive", "moved out of q-dlq")])
+async def test_change_stops_at_the_confirmed_number_if_more_match_by_then(
+    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, command: str, done: str
+) -> None:
+    async with api.client() as worker:
+        ids, loop = [id_ for id_, _ in await worker.fetch("q-dlq", 2)], asyncio.get_running_loop()
+
+        def requeue_and_confirm(_: str) -> str:
+            asyncio.run_coroutine_threadsafe(worker.batch_nack("q-dlq", ids), loop).result()
+            return "y"
+
+        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+        monkeypatch.setattr("builtins.input", requeue_and_confirm)
+        assert await typed(f"queues {command} q-dlq --job mail") == (0, f"6 messages {done}{MORE.format(2)}")
+    assert total(api, "q-dlq") == 2
+
+
+async def test_ready_means_the_same_in_tables_counts_and_purges(typed: Typed) -> None:
+    assert words((await typed("queues list"))[1])[1][:2] == ["q", "2"]
+    assert ["ready", "2"] in words((await typed("queues show q"))[1].replace(":", ""))
+    assert await typed("queues count q --state ready") == (0, "2 messages")
+    assert await typed("queues purge q --state ready --yes") == (0, "2 messages deleted")
+
+
+async def test_encoded_text_is_found_but_deleted_only_up_to_a_given_number(api: Api, typed: Typed) -> None:
+    async with connect(api) as broker:
+        await broker.publish_many("q", ["Müller".encode(), json.dumps(["Müller"]).encode()])
+    assert await typed("queues count q --contains Müller") == (0, "2 messages")
+    _, said = await typed("queues purge q --contains Müller --yes")
+    assert said.startswith("1 message deleted\nsybline: warning: 1 more have the text only in their decoded body")
+    assert await typed("queues purge q --contains Müller --yes --count 1") == (0, "1 message deleted")
+
+
+def test_echoed_filter_stays_on_one_line() -> None:
+    assert format_filter(pb.MessageFilter(group="it's\na")) == r" --group $'it\'s\na'"
 
 
 async def test_purge_that_leaves_unacked_matches_fails_and_says_so(api: Api, typed: Typed) -> None:
@@ -170,8 +218,6 @@ async def test_interrupted_change_does_not_cast_doubt_on_its_total(
 @pytest.mark.parametrize(
     ("flags", "text"),
     [
-        ("--header task=mail --header task=sync", "with two values"),
-        ("--contains 1 --contains 2", "--contains can be given only once"),
         ("--id 7 --group acme", "a filter cannot be used with it"),
         ("--state unacked", "add --unacked"),
     ],

@@ -55,13 +55,9 @@ def test_empty_arguments_from_unset_variables_are_rejected(
     assert ": error: argument " in reject(line, capsys)
 
 
-async def test_conflicting_duplicate_or_incomplete_cli_arguments_are_rejected(typed: Typed) -> None:
+async def test_conflicting_or_incomplete_cli_arguments_are_rejected(typed: Typed) -> None:
     await typed("queues create orders --dead-letters")
     assert (await typed("queues redrive orders --id 5 --count 1"))[0] == 2
-    assert await typed("settings set queues.lease_s=5 queues.lease_s=6") == (
-        2,
-        "sybline: queues.lease_s is given twice",
-    )
     assert "no user is named" in (await typed("queues disallow orders"))[1]
 
 

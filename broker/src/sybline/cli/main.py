@@ -36,6 +36,7 @@ from sybline.cli.commands import (
     version,
 )
 from sybline.cli.dev import command as dev
+from sybline.cli.repeated_flags import RepeatedFlags
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
 from sybline.cli.top import command as top
 from sybline.util.server_packages import OutdatedPackageError
@@ -115,6 +116,7 @@ class _Parser(argparse.ArgumentParser):
         self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
         self.deferred: _LazyCommand | None = None  # what declares its arguments, until they are added
         self._words: list[str] = []
+        self.repeated = RepeatedFlags()
 
     def add_deferred_arguments(self) -> None:
         """Import the module of a lazily loaded command and add its arguments, unless that is already done."""
@@ -132,7 +134,10 @@ class _Parser(argparse.ArgumentParser):
         """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
         self.add_deferred_arguments()
         self._words = sys.argv[1:] if args is None else [*args]
-        parsed, unknown = super().parse_known_args(args, namespace)
+        try:
+            parsed, unknown = super().parse_known_args(args, namespace)
+        finally:
+            self.repeated = RepeatedFlags()
         if self.texts and not any(word.startswith("-") for word in unknown):
             getattr(parsed, self.texts).extend(map(os.fsencode, unknown))
             unknown = []
@@ -141,11 +146,15 @@ class _Parser(argparse.ArgumentParser):
         return parsed, unknown
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        """Reject an empty value, as from an unset shell variable: `--id ""` must not mean "all"."""
+        """Reject a repeated flag, and an empty value from an unset variable: `--id ""` must not mean "all"."""
         is_optional_word = not action.option_strings and action.nargs in ("?", "*", argparse.PARSER)
         if not is_optional_word and not all(map(trim, arg_strings)):
             raise argparse.ArgumentError(action, "must not be empty")
-        return super()._get_values(action, arg_strings)
+        value = super()._get_values(action, arg_strings)
+        self.repeated.check(action, value, self._words)
+        if isinstance(action, argparse._SubParsersAction):
+            action.choices[value[0]].repeated = self.repeated
+        return value
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and an error that shows no password, and exit."""

@@ -193,10 +193,14 @@ class MemberClient:
                 raise
             raise CommandFailed(f"{error}; the outcome is unknown") from error
 
-    async def call_version_gated(self, method: str, request: Any, *, at_most_once: bool = False) -> Any:
+    async def call_version_gated(
+        self, method: str, request: Any, *, at_most_once: bool = False, repeated_for_s: float = math.inf
+    ) -> Any:
         """Like `call_with_retries` or `call_at_most_once`, but report UNIMPLEMENTED as a member that is too old."""
         try:
-            return await (self.call_at_most_once if at_most_once else self.call_with_retries)(method, request)
+            if at_most_once:
+                return await self.call_at_most_once(method, request)
+            return await self.call_with_retries(method, request, repeated_for_s=repeated_for_s)
         except CallFailed as error:
             if error.code is not grpc.StatusCode.UNIMPLEMENTED:
                 raise

@@ -80,4 +80,6 @@ def read_tags(tags: Tags) -> tuple[str, ...]:
 
 def read_flag(request: ManagementRequest, name: str) -> bool:
     """Return whether the query parameter `name` is "true"."""
+    if len(set(request.query.getlist(name))) > 1:  # Dropping `if-empty=true` would delete messages.
+        raise ManagementError(400, "the query parameter {} is given twice with different values", name)
     return request.query.get(name) == "true"

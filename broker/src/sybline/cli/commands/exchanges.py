@@ -2,7 +2,6 @@
 
 import json
 from argparse import ArgumentTypeError, Namespace
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -68,9 +67,6 @@ def _field_option(flag: str, text: str) -> AddArguments:
 
 def _fields_as_json(arguments: Namespace) -> str:
     """Return the --header or --argument values as a JSON object, or "" if there are none."""
-    for name, count in Counter(name for name, _ in arguments.fields).items():
-        if count > 1:
-            raise UsageError(f"{name} is given twice")
     return json.dumps(dict(arguments.fields)) if arguments.fields else ""
 
 

@@ -5,7 +5,7 @@ from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, require_utf8
-from sybline.cli.connection import UsageError
+from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 # The API has other names for two states than the manual.
@@ -28,7 +28,7 @@ _TEXTS: Final = {
     "reason": ("REASON", "it was dead-lettered for this reason: delivery_limit, discarded, expired or overflow"),
     "session": ("ID", "this session holds it unacked; see `sybline sessions list`"),
 }
-_HAVE_ONE_VALUE: Final = ("reason", "session")  # Since before there were filters, the last of several counts.
+_TRIMMED: Final = ("reason", "session")
 
 
 def add_filter_flags(parser: Any) -> None:
@@ -37,8 +37,8 @@ def add_filter_flags(parser: Any) -> None:
         "filter", "A message must meet all conditions. Names, ids and values match exactly, without wildcards."
     )
     for name, (metavar, text) in _TEXTS.items():
-        options: dict[str, Any] = {} if name in _HAVE_ONE_VALUE else {"type": require_utf8}
-        group.add_argument(_flag(name), action="append", default=[], metavar=metavar, help=text, **options)
+        options: dict[str, Any] = {} if name in _TRIMMED else {"type": require_utf8}
+        group.add_argument(_flag(name), metavar=metavar, help=text, **options)
     group.add_argument(
         "--header",
         action="append",
@@ -68,16 +68,9 @@ def _parse_header(text: str) -> tuple[str, str]:
 
 
 def read_filter(arguments: argparse.Namespace) -> pb.MessageFilter:
-    """Return the filter that the flags describe, or raise UsageError if they contradict each other."""
-    wanted = pb.MessageFilter(headers=dict(arguments.header), states=[_STATES[each] for each in arguments.state])
-    if len(wanted.headers) < len(set(arguments.header)):
-        raise UsageError("--header names one header with two values, and no message has both")
-    for name in _TEXTS:
-        if len(set(values := getattr(arguments, name))) > 1 and name not in _HAVE_ONE_VALUE:
-            raise UsageError(f"{_flag(name)} can be given only once")
-        if values:
-            setattr(wanted, name, values[-1])
-    return wanted
+    """Return the filter that the flags describe."""
+    texts = {name: getattr(arguments, name) for name in _TEXTS}
+    return pb.MessageFilter(headers=dict(arguments.header), states=[_STATES[each] for each in arguments.state], **texts)
 
 
 def list_conditions(wanted: pb.MessageFilter) -> set[str]:
@@ -90,4 +83,11 @@ def format_filter(wanted: pb.MessageFilter) -> str:
     flags = [(_flag(name), getattr(wanted, name)) for name in _TEXTS]
     flags += [("--header", f"{name}={value}") for name, value in sorted(wanted.headers.items())]
     flags += [("--state", STATE_LABELS[each]) for each in wanted.states]
-    return "".join(f" {flag}{'=' if value[0] == '-' else ' '}{quote(value)}" for flag, value in flags if value)
+    return "".join(f" {flag}{'=' if value[0] == '-' else ' '}{_quote(value)}" for flag, value in flags if value)
+
+
+def _quote(value: str) -> str:
+    """Quote a value on one line. A shell reads the escapes of control characters within $'…'."""
+    if escape_controls(value) == value:
+        return quote(value)
+    return "$'" + escape_controls(value.replace("\\", "\\\\").replace("'", "\\'")) + "'"

@@ -26,7 +26,7 @@ async def change_group(client: MemberClient, arguments: Namespace, options: Queu
     if options.specified().keys() != {"paused"}:
         return CommandResult(group, "\n".join(format_table(without_empty_columns([_group_row(group)]))))
     outcomes = ("is paused", "was paused already") if options.paused else ("is resumed", "was not paused")
-    done = f"group {group.group} of queue {arguments.name} {outcomes[response.unchanged]}"
+    done = f"group {escape_controls(group.group)} of queue {arguments.name} {outcomes[response.unchanged]}"
     count = f"; its messages, without scheduled ones: {group.messages:,}" if group.HasField("messages") else ""
     return CommandResult(group, done + count)
 

@@ -54,7 +54,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
     counts = queue.counts
     return {
         "QUEUE": queue.name,
-        "READY": f"{counts.ready:,}",
+        "READY": f"{counts.ready - counts.blocked:,}",
         "UNACKED": f"{counts.leased:,}",
         "DELAYED": f"{counts.delayed:,}",
         "SIZE": format_bytes(counts.bytes),
@@ -76,7 +76,7 @@ def describe_queue(queue: pb.Queue, largest: pb.ListGroupsResponse | None = None
     counts, totals, options = queue.counts, queue.totals, QueueOptions.effective_of(queue)
     has_group_limits = options.group_rate_limit or queue.flow.group_exceptions
     cause = "the pause or the limits" if has_group_limits else "an earlier message"
-    blocked = f", of which {counts.blocked:,} wait for {cause} of their group" if counts.blocked else ""
+    blocked = f"{counts.blocked:,}, which wait for {cause} of their group" if counts.blocked else ""
     holders = sum(each.unacked > 0 for each in queue.consumers)  # As in the table of consumers below.
     # No policy changes the limits of a stream, but its effective ones include the maximum of all streams.
     limited = QueueOptions.from_queue(queue) if queue.HasField("stream") else options
@@ -91,7 +91,8 @@ def describe_queue(queue: pb.Queue, largest: pb.ListGroupsResponse | None = None
         *_policy_rows(queue, options),
         ("failed messages", _describe_failure_handling(queue, options)),
         ("access", describe_access(queue.access)),
-        ("ready", f"{counts.ready:,}{blocked}"),
+        ("ready", f"{counts.ready - counts.blocked:,}"),
+        ("blocked", blocked),
         ("unacked", f"{counts.leased:,}" + (f" by {format_count(holders, 'consumer')}" if holders else "")),
         ("scheduled", _format_nonzero(counts.scheduled)),
         ("dead letters held", _format_nonzero(counts.dead_letters)),

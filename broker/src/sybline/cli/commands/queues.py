@@ -298,7 +298,7 @@ QUEUES.command(
 
 def _add_count_default(parser: Any) -> None:
     """The preview replaces this with the number of matches, and a cursor for the messages that it has counted."""
-    parser.set_defaults(counted=(None, ""))
+    parser.set_defaults(counted=None)
 
 
 QUEUES.command(
@@ -307,6 +307,7 @@ QUEUES.command(
     _NAME,
     _IDS,
     argument("--unacked", "--leased", dest="leased", action="store_true", help="also delete unacked messages"),
+    argument("--count", type=integer_parser(1), default=0, help="maximum number of messages to delete"),
     add_filter_flags,
     _add_count_default,
     examples=_SCAN_HELP,

@@ -1,13 +1,11 @@
 """`sybline settings …`: the cluster-wide settings."""
 
 from argparse import ArgumentTypeError, Namespace
-from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
 from sybline.cli.arguments import parse_text
 from sybline.cli.command_groups import CommandGroup, argument
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.queue_options.setting_names import documented_setting_name, stored_setting_name
@@ -51,9 +49,6 @@ async def _list_settings(client: MemberClient, _: Namespace) -> CommandResult:
     argument("value", nargs="+", type=_parse_assignment, metavar="NAME=VALUE", help="as in a member's configuration"),
 )
 async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
-    for name, count in Counter(name for name, _ in arguments.value).items():
-        if count > 1:
-            raise UsageError(f"{documented_setting_name(name)} is given twice")
     request = pb.UpdateSettingsRequest(values=dict(arguments.value))
     response = await client.call_with_retries("UpdateSettings", request)
     return CommandResult(response, _format_settings(response.settings))

@@ -161,7 +161,7 @@ def _format_queue_cells(history: History, queue: queues_pb2.Queue, totals: dict[
     _, rates_in, rates_out = history.time_series(queue.name)
     counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
     return (
-        f"{counts.ready:,}",
+        f"{counts.ready - counts.blocked:,}" + (f" +{counts.blocked:,} blocked" if counts.blocked else ""),
         f"{counts.leased:,}",
         f"{rates_in[-1]:,.1f}" if rates_in else "-",
         f"{rates_out[-1]:,.1f}" if rates_out and not queue.HasField("stream") else "-",

@@ -1,0 +1,52 @@
+"""Notices a flag that is given twice with different values, of which argparse would silently keep the last."""
+
+import argparse
+from collections.abc import Sequence
+from typing import Any, Final
+
+from sybline.cli.arguments import print_diagnostics
+from sybline.util.text import escape_controls
+
+# A wrapper such as `kubectl sybline` sets these, and its user overrides them by a later flag.
+_OVERRIDABLE: Final = frozenset(
+    {"--server", "--server-name", "--user", "--password-file", "--token-file", "--ca", "--cert", "--key", "--profile"}
+    | {"--timeout", "--output", "--json", "--config", "--set"}
+    | {"--endpoint", "--addressing-style", "--encryption-key-file"}
+)
+_OVERRIDABLE_DESTS: Final = ("in_vhost", "location")  # Other commands use the names of their flags for other things.
+
+
+class RepeatedFlags:
+    """The values that one command line has given so far."""
+
+    def __init__(self) -> None:
+        self._given: dict[tuple[str, str], tuple[argparse.Action, object]] = {}
+
+    def check(self, action: argparse.Action, value: Any, words: Sequence[str]) -> None:
+        """Record a parsed value. If it replaces another, warn for an overridable flag, or raise ArgumentError."""
+        for key, each in _list_assignments(action, value, words):
+            earlier, before = self._given.get((action.dest, key), (action, each))
+            self._given[action.dest, key] = action, each
+            if before == each:
+                continue
+            problem = f"{key} is given twice with different values".lstrip()
+            if earlier.option_strings != action.option_strings:
+                problem = f"contradicts {earlier.option_strings[0]}"
+            if _OVERRIDABLE.isdisjoint(action.option_strings) and action.dest not in _OVERRIDABLE_DESTS:
+                raise argparse.ArgumentError(action, f"{problem}; give only one")
+            text = f"{action.option_strings[0]} {problem}; the last one applies"
+            print_diagnostics([escape_controls(text)], kind="warning: ")
+
+
+def _list_assignments(action: argparse.Action, value: Any, words: Sequence[str]) -> list[tuple[str, object]]:
+    """Return what an argument sets, as (key, value). The key is empty unless the argument is NAME=VALUE."""
+    if isinstance(action, argparse.BooleanOptionalAction):  # Its value is in its spelling.
+        return [("", word.startswith("--no-")) for word in words if word in action.option_strings]
+    if "=" in str(action.metavar) and action.dest != "oidc_parameter":  # A query may repeat a name.
+        pairs = value if action.nargs else [value]
+        return [(key, repr(each)) for key, each in pairs]  # In a header, 1 is not true.
+    if isinstance(action, argparse._AppendAction):  # All values apply, unless a subcommand has the flag too.
+        return [("", action)]
+    if not action.option_strings:
+        return []
+    return [("", action.const if action.nargs == 0 else value)]
