@@ -33,8 +33,8 @@ from tests.support.checkpoints import Checkpoint
 machine = StateMachine()
 for meta, command in log:
     machine.apply(meta, command)
-saved = Checkpoint(machine)
-sys.stdout.buffer.write(msgspec.msgpack.encode((saved._root, saved._pages)))
+saved = {name.lstrip("_"): value for name, value in vars(Checkpoint(machine)).items()}
+sys.stdout.buffer.write(msgspec.msgpack.encode((saved["root"], saved["pages"])))
 """
 _READ_PASSES = """
 from sybline.state_machine.checkpoints.slices import Cursor

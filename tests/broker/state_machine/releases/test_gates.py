@@ -90,7 +90,7 @@ def test_release_reads_every_command_and_field_that_its_state_version_allows(ver
 
 def option_values(option):
     if isinstance(option, OneOf):
-        return option.choices
+        return map(option.normalize, option.choices)
     if isinstance(option, Flag | Name):
         return option.default, True if isinstance(option, Flag) else "name"
     return option.default, max(1, option.minimum), option.maximum
