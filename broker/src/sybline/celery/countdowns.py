@@ -9,14 +9,21 @@ from datetime import datetime
 from typing import Any, Final
 
 from sybline import limits
+from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER
 from sybline.celery.envelope import MALFORMED
 from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
 from sybline.client.queue_info import QueueInfo
 from sybline.clock import Clock, SystemClock
-from sybline.queue_options import FLOW_OPTIONS
 
 HELD_S: Final = 600.0  # A task that is due later waits in its queue.
 HELD_MAX: Final = PREFETCH_MAX // 2  # With more unacked messages, a consumer requeues every task that is not due.
+# An early delivery evades none of these. With any other option, also a future one, a task waits in its queue.
+_HARMLESS_OPTIONS: Final = {
+    *("overflow", "limits_exclude_unacked", "max_priority", "consumer_timeout_ms", "retention_ms", "retention_bytes"),
+    *("retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent"),
+    *("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key"),
+    *("drop_unroutable_dead_letters", "single_active_consumer", "exclusive", "auto_delete", "expires_ms"),
+}
 clock: Clock = SystemClock()
 
 
@@ -41,11 +48,17 @@ def can_requeue(queue: QueueInfo) -> bool:
 def can_hold_until_eta(queue: QueueInfo) -> bool:
     """Return whether a task may wait for its eta in a worker instead of in its queue.
 
-    This needs `can_requeue`, and a queue without flow control: a waiting task would count toward `max_unacked`, and
-    would start regardless of the queue's rate limit. Nor may the wait use up a short consumer timeout.
+    An early delivery would evade a rate limit, take a slot, free a unique key, or use up a short consumer timeout.
     """
-    has_flow_control = any(getattr(queue.effective_options, name) for name in FLOW_OPTIONS)
-    return can_requeue(queue) and not has_flow_control and consumer_timeout_s(queue) >= limits.LEASE_S_MAX
+    options = queue.effective_options.non_default_non_limit_options().keys()
+    return can_requeue(queue) and options <= _HARMLESS_OPTIONS and consumer_timeout_s(queue) >= limits.LEASE_S_MAX
+
+
+def may_task_wait_in_worker(headers: Mapping[str, Any]) -> bool:
+    """Return whether a task's headers allow an early delivery. Its group may be paused or serial in any queue."""
+    return DELAY_HEADER not in headers and all(
+        headers.get(name) in (None, "") for name in (GROUP_HEADER, UNIQUE_KEY_HEADER)
+    )
 
 
 def requeue_delay_s(due_in_s: float, queue: QueueInfo, *, unacked: int, failures: int) -> float:

@@ -10,7 +10,6 @@ from typing import Any, Final
 from kombu.exceptions import InconsistencyError
 from kombu.utils.json import dumps
 
-from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery import countdowns
 from sybline.celery.arguments import read_properties
 from sybline.celery.declarations import TEMPORARY, Declarations
@@ -78,7 +77,7 @@ class Publisher:
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
-        may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY_HEADER not in message["headers"]
+        may_hold = 0 < due_in_s <= countdowns.HELD_S and countdowns.may_task_wait_in_worker(message["headers"])
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
             return 0.0
         return due_in_s
