@@ -59,6 +59,7 @@ from sybline.state_machine.commands import (
     EnqueueMigrated,
     EnqueuePart,
     Expressions,
+    FreeUniqueKeys,
     KeepExchange,
     LeaseMessages,
     Nack,
@@ -342,6 +343,8 @@ class CommandLog:
         )
         kind = {Nack: NackWithError, Reject: RejectWithError}.get(type(command))
         number = self._machine.applied_index % 4
+        if type(command) is Ack and not number and self._machine.version >= FreeUniqueKeys.since:
+            return FreeUniqueKeys(caller, queue, ranges)
         if kind is None or not number or self._machine.version < kind.since:
             return command
         return kind(*structs.astuple(command), f"Error: {number}")

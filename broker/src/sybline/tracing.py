@@ -123,12 +123,12 @@ class _Spans:
             with self._span("process", stream.queue, attributes, trace.SpanKind.CONSUMER, links):
                 yield
 
-    def settle(self, call: _Call, message: Message, ids: list[int], *values: Any) -> Any:
+    def settle(self, call: _Call, message: Message, kind: str, *values: Any, **options: Any) -> Any:
         """Trace the first ack, nack or reject of a message, in the trace that published it."""
-        if message._request:
-            return call(message, ids, *values)
+        if message._request or message._is_held:
+            return call(message, kind, *values, **options)
         stream, published = message._stream, _extract_trace_context(message.headers)
-        operation = "ack" if ids is stream.done else "nack" if ids is stream.returned else "reject"
+        operation = {"done": "ack", "returned": "nack", "rejected": "reject"}[kind]
         attributes: _Attributes = {
             "messaging.operation.type": "settle",
             "messaging.message.id": str(message.id),
@@ -139,7 +139,7 @@ class _Spans:
             if links and links[0].context.trace_id != current.trace_id:  # Otherwise its parent is the handler's span.
                 stack.callback(detach, attach(published))
             with self._span(operation, stream.queue, attributes, trace.SpanKind.CLIENT, links):
-                return call(message, ids, *values)
+                return call(message, kind, *values, **options)
 
     @contextmanager
     def _span(

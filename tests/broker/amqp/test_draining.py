@@ -1,51 +1,22 @@
 """A stopping member lets the jobs of its AMQP workers finish (C-6). `test_amqp_drain.py` has several members."""
 
-import asyncio
 from collections.abc import AsyncIterator
-from unittest import mock
+from contextlib import closing
 
 import pytest
 
-from sybline.amqp import draining, receiving
 from sybline.util.operating_system import IS_LINUX
 from tests.support.amqp import Amqp, AmqpClient, Channel
+from tests.support.drain import Drain
 from tests.support.needs import missing
 from tests.support.python_client import total
-from tests.support.waiting import HANG_S, wait_for
-
-ROUND_S = 0.002
-
-
-class Drain:
-    """The drain of the member under test."""
-
-    def __init__(self, amqp: Amqp) -> None:
-        self.amqp = amqp
-        self.task: asyncio.Task[None] | None = None
-
-    async def start(self) -> None:
-        self.task = asyncio.create_task(self.amqp.server.wait_for_acks(HANG_S))
-        await self.pass_time(0)
-
-    async def pass_time(self, seconds: float) -> None:
-        """Let some rounds run before and after the member's clock advances."""
-        for step_s in (0, seconds):
-            self.amqp.api.clock.now_s += step_s
-            with mock.patch.object(workers := self.amqp.server._workers, "_run_round", wraps=workers._run_round) as run:
-                await wait_for(lambda: run.await_count > 2 or self.task.done(), what="two rounds", poll_s=ROUND_S)
-
-    async def expect_end(self, *clients: AmqpClient) -> None:
-        assert [(await each.wait_for_end())["reply_code"] for each in clients] == [320] * len(clients)
-        await self.task
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture
 async def drain(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Drain]:
-    monkeypatch.setattr(draining, "_ROUND_S", ROUND_S)
-    monkeypatch.setattr(receiving, "_PAUSE_POLL_S", ROUND_S)
-    yield (made := Drain(amqp))
-    if made.task is not None:
-        made.task.cancel()
+    with closing(Drain(amqp, monkeypatch)) as made:
+        yield made
 
 
 async def consume(channel: Channel, queue: str, **options: object) -> Channel:
@@ -177,3 +148,28 @@ async def test_drain_timeout_names_the_busy_worker_and_keeps_its_message(amqp: A
     await amqp.server.wait_for_acks(0.01)
     assert total(amqp.api, "jobs") == 1
     assert [each["first"] for each in amqp.logs if each["event"] == "amqp_drain_timed_out"] == [["sybline@127.0.0.1"]]
+
+
+async def test_expiring_queue_delivers_once_a_request_names_it_for_replies(amqp: Amqp, drain: Drain) -> None:
+    busy, replies = (
+        await start_job(amqp),
+        await consume(await amqp.channel(), "replies", arguments={"x-expires": 600_000}),
+    )
+    await drain.start()
+    busy.publish("elsewhere", b"request", reply_to="replies")
+    busy.publish("replies", b"reply")
+    assert (await replies.receive()).body == b"reply"
+
+
+@pytest.mark.parametrize("options", [{"auto_delete": True}, {"arguments": {"x-expires": 600_000}}])
+async def test_shared_temporary_queue_behind_a_fanout_starts_no_job(
+    amqp: Amqp, drain: Drain, options: dict[str, object]
+) -> None:
+    busy = await consume(await start_job(amqp), "shared", **options)
+    await consume(await amqp.channel(), "shared", **options)
+    await busy.call("queue.bind", queue="shared", exchange="amq.fanout")
+    await drain.start()
+    busy.publish("", b"subtask", exchange="amq.fanout", reply_to="unused")
+    await wait_for(lambda: total(amqp.api, "shared"), what="the message is stored")
+    await drain.pass_time(1)
+    assert (await busy.call("queue.declare", queue="shared", passive=True))["message_count"] == 1

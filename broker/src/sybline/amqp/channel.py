@@ -1,7 +1,8 @@
 """An AMQP channel, which handles its frames in order and owns the state of confirm mode or of a transaction.
 
-Publishes and acks are handled inline. Any other method first waits for the earlier ones to be committed, and the frames
-behind it wait in a backlog. So a client reads its own writes, and channels do not hold each other up.
+Publishes and acks are handled inline, unless `order.py` makes one wait. Any other method first waits for the earlier
+ones to be committed, and the frames behind it wait in a backlog. So a client reads its own writes, and channels do not
+hold each other up.
 """
 
 import asyncio
@@ -14,12 +15,14 @@ from typing import Any, Final, Protocol
 from sybline.amqp import dead_members
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
-from sybline.amqp.content import ContentReader
+from sybline.amqp.content import ContentReader, PendingPublish
 from sybline.amqp.context import Client, wait_for_commit_result
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
+from sybline.amqp.order import OperationOrder
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.receiving import ConsumeMethods
 from sybline.amqp.sender import Sender
+from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
@@ -73,6 +76,8 @@ class AmqpChannel:
         self.is_open = True  # Once it is false, the client gets nothing more on this channel but its close.
         self.consumers = ChannelConsumers(client, connection.sender, number, partial(self.fail, method_ids=NO_METHOD))
         self._content = ContentReader(client, connection.intake)
+        self._order = OperationOrder(client, self._publisher, self.consumers)
+        self.held_operation: asyncio.Task[None] | None = None  # It is `task` while a publish or an ack waits.
         self._has_confirms = False
         self._published = self._confirmed = 0  # Confirm tags.
         self._transaction: Transaction | None = None
@@ -112,7 +117,7 @@ class AmqpChannel:
                     self._start_method_task(self._serve_method(content.target.method))
             elif ids == _ACK_IDS and len(payload) == _ACK.size:
                 _, tag, bits = _ACK.unpack(payload)
-                if bits or self._transaction is not None or not self.consumers.ack(tag):
+                if bits or self._transaction is not None or self._publisher.unstored or not self.consumers.ack(tag):
                     self._ack_or_nack("ack", tag, multiple=bits & 1)
             else:
                 self._on_method(decode_method(payload))
@@ -179,6 +184,23 @@ class AmqpChannel:
                     self._client.send(self.number, reply)
         except FAILURES as failure:
             self.fail(failure, IDS[type(method)])
+        await self._finish_task()
+
+    def _hold(self, operation: Callable[[], Awaitable[None]]) -> None:
+        """Run a publish or an ack that has to wait, and keep later frames in the backlog meanwhile."""
+
+        async def run() -> None:
+            try:
+                await operation()
+            except FAILURES as failure:
+                self._connection.fail(failure, NO_METHOD)
+            self.held_operation = None
+            await self._finish_task()
+
+        self._start_method_task(run())
+        self.held_operation = self.task
+
+    async def _finish_task(self) -> None:
         if self._failure is not None:
             await self._send_failure(self._failure)
         self._process_backlog()
@@ -203,10 +225,18 @@ class AmqpChannel:
     def _publish(self, body: bytes) -> None:
         self._published += self._has_confirms
         message = self._content.take_message(self, self._published, body)
-        if self._transaction is None:
-            self._publisher.add(message)
-        else:
+        if self._transaction is not None:
             self._transaction.add_message(message)
+        elif self.consumers.tags.last and self._order.must_publish_wait(message):
+            self._connection.intake.waiting_bytes += message.held_bytes
+            self._hold(partial(self._publish_after_acks, message))
+        else:
+            self._publisher.add(message)
+
+    async def _publish_after_acks(self, message: PendingPublish) -> None:
+        await self.consumers.wait_until_settled()
+        self._connection.intake.waiting_bytes -= message.held_bytes
+        self._publisher.add(message)
 
     def confirm(self, tag: int) -> None:
         """Ack the published messages up to this tag."""
@@ -239,10 +269,17 @@ class AmqpChannel:
     # --- acks ---
     def _ack_or_nack(self, verdict: Verdict, tag: int, *, multiple: bool) -> None:
         taken = self.consumers.tags.take(tag, multiple=multiple)
-        if self._transaction is None:
-            self.consumers.buffer_settlement(verdict, taken)
-        else:
+        if self._transaction is not None:
             self._transaction.add_ack_or_nack(verdict, taken)
+        elif self._order.must_verdict_wait(verdict, taken):
+            self._hold(partial(self._ack_or_nack_after_publishes, verdict, taken))
+        else:
+            self.consumers.buffer_settlement(verdict, taken)
+
+    async def _ack_or_nack_after_publishes(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
+        await self._order.wait_for_publishes()
+        if self._failure is None:  # Otherwise a message may be lost, so closing the channel requeues these.
+            self.consumers.buffer_settlement(verdict, taken)
 
     async def _recover(self, method: methods.BasicRecover | methods.BasicRecoverAsync) -> methods.AmqpMethod | None:
         if not method.requeue:
@@ -255,7 +292,9 @@ class AmqpChannel:
     async def _select_transactions(self, _: methods.TxSelect) -> methods.TxSelectOk:
         if self._has_confirms:
             raise precondition_failed("cannot switch from confirm to tx mode")
-        self._transaction = self._transaction or Transaction(self._connection.intake, self._publisher, self.consumers)
+        self._transaction = self._transaction or Transaction(
+            self._client, self._connection.intake, self._publisher, self.consumers
+        )
         return methods.TxSelectOk()
 
     def _require_transaction(self) -> Transaction:
@@ -264,10 +303,7 @@ class AmqpChannel:
         return self._transaction
 
     async def _commit(self, _: methods.TxCommit) -> methods.TxCommitOk:
-        transaction = self._require_transaction()
-        await transaction.commit_messages()
-        if self._failure is None:
-            await transaction.commit_acks_and_nacks()
+        await self._require_transaction().commit(lambda: self._failure is not None)
         return methods.TxCommitOk()
 
     async def _roll_back(self, _: methods.TxRollback) -> methods.TxRollbackOk:
@@ -323,9 +359,9 @@ class AmqpChannel:
             self._connection.fail(failure, NO_METHOD)
 
     def abandon(self) -> None:
-        """Handle no further frame, because the connection has failed."""
+        """Handle no further frame, because the connection has failed. A held publish or ack still completes."""
         self._backlog.clear()
-        if self.task is not None:
+        if self.task is not None and self.held_operation is None:
             self.task.cancel()
 
     def release(self, *, is_broken: bool) -> "list[asyncio.Future[Any]]":

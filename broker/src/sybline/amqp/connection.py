@@ -319,6 +319,8 @@ class AmqpConnection:
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
                 if not self.publisher.has_failed:
+                    if held := [each.held_operation for each in self.channels.values() if each.held_operation]:
+                        await asyncio.wait(held)
                     await self.publisher.wait_until_stored()
                 await self._wait_for_ack_commits()
         await self._release_resources(CLOSE_S, is_broken=is_broken)

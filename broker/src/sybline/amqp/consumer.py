@@ -42,6 +42,7 @@ class AmqpConsumer:
         self._unsent: deque[Delivery] = deque()
         self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
         self.settlements = 0
+        self._last_nack = 0  # The number of the last settlement with a nack or reject.
         self.repair_waits = 0  # How often in a row its next message was found damaged.
         self.is_waiting_for_repair = False
         # A lease knows only the sizes of bodies, so the headers are assumed to be like those of the last messages.
@@ -69,6 +70,11 @@ class AmqpConsumer:
     def holds_messages(self) -> bool:
         """Return whether it has unacked messages, or has asked for some."""
         return bool(self.consumer.used_credit) or self.is_fetching
+
+    @property
+    def has_uncommitted_nack(self) -> bool:
+        """Return whether a nack or reject is buffered or in flight."""
+        return self._last_nack > self.consumer.settled_tag
 
     def set_prefetch(self, messages: int) -> None:
         """Set the prefetch count for the next `refill_credit`. With 0, or in no-ack mode, the maximum applies."""
@@ -121,6 +127,8 @@ class AmqpConsumer:
         ranges = self._verdicts.get(verdict)
         if ranges is None:
             self._verdicts[verdict] = [[position, position + messages]]
+            if verdict != "ack":
+                self._last_nack = self.settlements + 1
         elif ranges[-1][1] == position and position % limits.BATCH_MESSAGES_MAX:  # Most clients ack in order.
             ranges[-1][1] += messages
         else:

@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
@@ -195,12 +195,16 @@ class ChannelConsumers:
             owner.refill_credit()
         self._unsettled.clear()
 
+    def list_settling(self) -> Iterable[AmqpConsumer]:
+        """Return the consumers with acks or nacks that are not committed."""
+        for owner in [each for each in self._settling if each.consumer.is_settled]:
+            del self._settling[owner]
+        return self._settling | self._unsettled
+
     async def wait_until_settled(self) -> None:
         """Wait until all earlier acks and nacks are committed, or their consumer has failed or closed."""
         self.flush()
-        for owner in [each for each in self._settling if each.consumer.is_settled]:
-            del self._settling[owner]
-        due = [(each, each.settlements) for each in self._settling]
+        due = [(each, each.settlements) for each in self.list_settling()]
         for owner, tag in due:
             self._context.gate.multiplexer.end_linger()
             while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.has_failed):

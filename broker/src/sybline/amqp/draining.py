@@ -139,10 +139,11 @@ class WorkerDrain:
                 self._awaited = [self._find_awaited_queues()]
         self._update_workers()
         leaseholders, awaited = self._list_leaseholders(), {each for own in self._awaited for each in own.awaited}
+        reply_queues = {reply for own in self._awaited for reply, _ in own.calls}
         for worker in self._workers.values():
             load = self._measure_load(worker, leaseholders) if worker.pauses else WorkerLoad.IDLE
             for pause in worker.pauses.values():
-                pause.admit(replies=load is WorkerLoad.HAS_JOB, awaited=awaited)
+                pause.admit(replies=load is WorkerLoad.HAS_JOB, awaited=awaited, reply_queues=reply_queues)
                 pause.close_if_withholding(self._now_s(), is_worker_busy=load >= WorkerLoad.BUSY)
 
     def _has_other_processes(self) -> bool:

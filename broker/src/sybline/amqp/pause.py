@@ -22,13 +22,15 @@ class ConnectionPause:
         self._context = connection.client.context
         self._needs_replies = False
         self._awaited: Collection[int] = ()
+        self._reply_queues: set[int] = set()  # Those of its queues that a request has named in `reply-to`.
         self._withheld_since_s = math.inf
         connection.client.pause = self
         self._apply()
 
-    def admit(self, *, replies: bool, awaited: Collection[int]) -> None:
-        """Choose what is still delivered: with `replies` all temporary queues, and the queues with these numbers."""
+    def admit(self, *, replies: bool, awaited: Collection[int], reply_queues: Collection[int]) -> None:
+        """Choose what is still delivered: with `replies` the reply queues, and the queues with these numbers."""
         self._needs_replies, self._awaited = replies, awaited
+        self._reply_queues.update(each.queue_number for each in self._consumers() if each.queue_number in reply_queues)
         self._apply()
 
     def end(self) -> None:
@@ -42,11 +44,15 @@ class ConnectionPause:
 
     def withholds(self, queue: QueueKey) -> bool:
         """Return whether the connection gets no message of this queue that needs an ack."""
-        is_reply = self._needs_replies and self._is_temporary(queue)
+        is_reply = self._needs_replies and self._is_reply_queue(queue)
         return not (is_reply or self._context.machine().queue_number(queue) in self._awaited)
 
-    def _is_temporary(self, queue: QueueKey) -> bool:
-        return self._context.machine().queue_options(queue).is_temporary
+    def _is_reply_queue(self, queue: QueueKey) -> bool:
+        """Return whether a request has named this temporary queue, or its messages would go with the connection."""
+        machine = self._context.machine()
+        options = machine.queue_options(queue)
+        is_private = options.exclusive or (options.auto_delete and machine.subscription_count(queue) <= 1)
+        return is_private or (options.is_temporary and machine.queue_number(queue) in self._reply_queues)
 
     def _consumers(self) -> Iterator[AmqpConsumer]:
         for channel in self.connection.channels.values():
@@ -56,13 +62,13 @@ class ConnectionPause:
     @property
     def holds_messages(self) -> bool:
         """Return whether the connection has unacked messages, also of deleted queues, or has asked for some."""
-        has_tags = any(each.consumers.tags.unacked for each in self.connection.channels.values())
+        has_tags = any(each.consumers.tags.unacked or each.held_operation for each in self.connection.channels.values())
         return has_tags or any(each.holds_messages for each in self._consumers())
 
     def measure_load(self) -> WorkerLoad:
         load = WorkerLoad.BUSY if self.holds_messages else WorkerLoad.IDLE
         for owner in self._consumers():
-            if owner.holds_messages and not self._is_temporary(owner.consumer.key):
+            if owner.holds_messages and not self._is_reply_queue(owner.consumer.key):
                 return WorkerLoad.HAS_JOB
             if not (owner.consumer.is_withheld or owner.is_cancelled):
                 load = WorkerLoad.BUSY

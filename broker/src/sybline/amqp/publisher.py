@@ -160,7 +160,7 @@ class AmqpPublisher:
         self._context = client.context
         self._publisher = client.context.gate.publisher
         self._waiting: deque[PendingPublish] = deque()
-        self._is_busy = False  # A batch is in flight, or one has failed.
+        self._in_flight: Sequence[PendingPublish] = ()  # The batch that is proposed, or that has failed.
         self._is_closed = self.has_failed = False
         self._added = self._finished = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()  # With the count that each waits for.
@@ -170,6 +170,14 @@ class AmqpPublisher:
         self._waiting.append(message)
         self._added += 1
         self._intake.waiting_bytes += message.held_bytes
+
+    @property
+    def unstored(self) -> int:
+        """The number of messages that have no outcome yet."""
+        return self._added - self._finished
+
+    def list_unstored(self) -> list[PendingPublish]:
+        return [*self._in_flight, *self._waiting]
 
     async def wait_until_stored(self) -> None:
         """Return once the messages added so far are stored or rejected. If that fails, the connection closes."""
@@ -181,10 +189,10 @@ class AmqpPublisher:
 
     def flush(self) -> None:
         """Propose the next batch, unless one is in flight."""
-        if self._is_busy or not self._waiting:
+        if self._in_flight or self._is_closed or not self._waiting:
             return
-        self._is_busy = True
         batch = _Batch(self._client, self._waiting)
+        self._in_flight = batch.messages
         if is_large := batch.bytes > LARGE_BYTES:
             batch.memory = self._publisher.memory.try_reserve(self._memory_owner, batch.bytes)
         try:
@@ -203,6 +211,7 @@ class AmqpPublisher:
     def close(self) -> None:
         """Drop the messages that are not proposed yet. None of them was confirmed."""
         self._waiting.clear()
+        self._in_flight = ()
         self._is_closed = True
 
     def _on_first_outcome(self, batch: _Batch, outcome: Outcome) -> None:
@@ -248,10 +257,10 @@ class AmqpPublisher:
             self._report_message_outcomes(batch, outcome)
         else:
             assert isinstance(outcome, Rejected | SyblineError), outcome
-            self.has_failed = True  # It stays busy, so no later message overtakes these.
+            self.has_failed = True  # The batch stays in flight, so no later message overtakes these.
             self._client.fail(outcome)
             return
-        self._is_busy = False
+        self._in_flight = ()
         self._finished += len(batch.messages)
         self._intake.waiting_bytes -= batch.bytes
         while self._waiters and self._waiters[0][0] <= self._finished:

@@ -33,7 +33,10 @@ class RecentRequests:
             reply_to = encoded.decode(errors="replace")
             is_pending = self._clock.monotonic_s() - sent_s <= _PENDING_S
             # `reply-to` usually names a queue. In nameko, it is a routing key of the request's exchange.
-            for reply in vhost.queues_of(reply_to, BY_QUEUE_NAME) or vhost.queues_of(reply_to, exchange) or ():
+            # A fanout or a wildcard takes any key to the request's own queues, which are no reply queues.
+            targets = vhost.queues_of(routing_key, exchange) or ()
+            bound = [each for each in vhost.queues_of(reply_to, exchange) or () if each not in targets]
+            for reply in vhost.queues_of(reply_to, BY_QUEUE_NAME) or bound:
                 yield reply, reply
                 if is_pending:
-                    yield from ((reply, each) for each in vhost.queues_of(routing_key, exchange) or ())
+                    yield from ((reply, each) for each in targets)

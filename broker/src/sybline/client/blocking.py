@@ -23,7 +23,7 @@ from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publish_options import Duration, PublishKeywords, PublishOptions, read_options
-from sybline.client.publisher import Publisher
+from sybline.client.publisher import BUFFERED_BYTES_MAX, Publisher
 from sybline.client.stream_cursor import StreamStart
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
@@ -68,7 +68,7 @@ class BlockingPublisher:
         chosen = read_options(options) if options else None
         if type(body) is not bytes:
             body = to_bytes(body)  # here, because the program may change its buffer before the loop reads it
-        if self._handed_bytes >= HANDED_BYTES_MAX:
+        if self._handed_bytes >= HANDED_BYTES_MAX or self._publisher._bytes >= BUFFERED_BYTES_MAX:
             self._loop.run(self._publisher.wait_for_room)
             self._handed_bytes = 0
         self._handed_bytes += len(body) + MESSAGE_COST

@@ -24,6 +24,7 @@ from sybline.client.login import Login
 from sybline.client.login import Metadata as Metadata
 from sybline.client.loop_bound import LoopBound
 from sybline.client.members import Members, OpenChannel
+from sybline.client.order import OperationOrder
 from sybline.client.retries import retry_while
 from sybline.client.status import Status
 from sybline.client.vhosts import ConfirmedVhosts, vhost_metadata
@@ -90,6 +91,7 @@ class Connection(LoopBound):
         self.members = Members(access, open_channel, is_in_order=is_in_order)
         self.login = Login(access)
         self._vhosts = ConfirmedVhosts()
+        self.order = OperationOrder()
         self.is_closed = False
         self._is_monitored = is_monitored
         self.status = Status(is_logged=is_monitored)

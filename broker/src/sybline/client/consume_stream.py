@@ -15,6 +15,7 @@ from sybline import limits
 from sybline.client.error_texts import add_error_texts
 from sybline.client.errors import AckError, UnavailableError
 from sybline.client.holdings import Acks, NackedOffsets, encode_id_ranges
+from sybline.client.order import Destinations
 from sybline.client.publisher import Publisher
 from sybline.client.status import log
 from sybline.v1 import streams_pb2 as pb
@@ -47,6 +48,8 @@ class ConsumeStream:
         self.queue = queue
         self.timeout = timeout  # The broker's timeout.
         self.publisher = publisher  # It sends the replies to this stream's messages.
+        self.order = publisher._order
+        self.acks_affect_publishes = self._acks_affect_other_keys = False  # As the last response has reported.
         self._closing = closing
         self.prefetch = prefetch
         self.granted = prefetch  # Total credit granted so far.
@@ -204,7 +207,7 @@ class ConsumeStream:
             successor.is_ending.set()  # The next resume requeues it.
         successor.has_groups = self.has_groups
         self._moved, self.successor = moved, successor
-        self._has_stored.set()
+        self._notify_progress()
 
     def find_owning_stream(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
         """Find the RPC that owns a message after any reconnects. Any thread may call this.
@@ -276,6 +279,8 @@ class ConsumeStream:
         """
         self._silent_keepalives = 0
         self._responses += 1
+        self.acks_affect_publishes = response.acks_affect_publishes
+        self._acks_affect_other_keys = response.acks_affect_other_keys
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
             return
@@ -288,12 +293,12 @@ class ConsumeStream:
             self.late.update((each.request, are_all_late) for each in confirmed)
             log.warning("queue %r: the lease of %d messages expired before their ack or nack", self.queue, late)
         self.stored_requests = max(self.stored_requests, response.answered)
-        self._has_stored.set()
+        self._notify_progress()
 
     def end(self) -> None:
         """Mark the stream as ended, and log a warning if messages will be redelivered as a result."""
         self.is_over, self.is_suspended = True, False
-        self._has_stored.set()
+        self._notify_progress()
         if self._keepalive is not None:
             self._keepalive.cancel()
         in_progress = 0 if self._closing.is_set() else self.in_progress  # at a close, they are requeued on purpose
@@ -330,11 +335,30 @@ class ConsumeStream:
 
     async def wait_for_confirm(self, request: int) -> None:
         """Request confirmation of sent acks, and wait until any confirm arrives or the RPC is replaced or ends."""
+        self._request_confirm(request)
+        self._has_stored.clear()
+        await self._has_stored.wait()
+
+    def _request_confirm(self, request: int) -> None:
         if request > self._awaited:
             self._awaited, self._is_answer_awaited = request, True
             self.has_pending.set()
-        self._has_stored.clear()
-        await self._has_stored.wait()
+
+    def _notify_progress(self) -> None:
+        self._has_stored.set()
+        self.order.on_progress()
+
+    def affects(self, destinations: Destinations) -> bool:
+        """Return whether a publish to these destinations may see this RPC's acks. Any exchange may lead here."""
+        return self._acks_affect_other_keys or self.queue in destinations or tuple in map(type, destinations)
+
+    def poll_ack(self, id_: int, request: int, *, hurries: bool) -> bool:
+        """Return whether an ack is stored or has failed, on this RPC or on its replacement; see `OrderedAck`."""
+        stream, request = self.find_owning_stream(id_, request)
+        is_over = stream.stored_requests >= request or stream.is_over
+        if hurries and not is_over:
+            stream._request_confirm(request)
+        return is_over
 
     async def flush(self) -> None:
         """Wait until all acks so far are stored or have failed. The caller sets a timeout."""

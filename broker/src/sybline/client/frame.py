@@ -9,6 +9,7 @@ from typing import Final, Self, TypeAlias
 
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
+from sybline.client.order import IsOver
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
@@ -64,6 +65,7 @@ class Frame:
     __slots__ = (
         "bodies",
         "deadline_s",
+        "earlier_acks",
         "header_numbers",
         "headers",
         "is_done",
@@ -83,6 +85,7 @@ class Frame:
         self.is_done = False  # Every message has an outcome, which may be a timeout.
         self.deadline_s = math.inf  # Applies to the messages that no caller awaits.
         self.waiting: list[tuple[int, Confirm, float]] = []  # index in the frame, outcome, deadline
+        self.earlier_acks: Sequence[IsOver] = ()  # It is not sent before they are over.
         self._clear()
 
     def _clear(self) -> None:

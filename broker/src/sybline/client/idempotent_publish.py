@@ -7,11 +7,19 @@ import grpc
 
 from sybline import limits
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, Connection
-from sybline.client.errors import PublishError, as_members_too_old_error, is_retryable, is_too_large, read_reason
+from sybline.client.errors import (
+    PublishError,
+    UnavailableError,
+    as_members_too_old_error,
+    is_retryable,
+    is_too_large,
+    read_reason,
+)
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.headers import Headers, encode_headers, with_unique_key
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
 from sybline.client.publish_options import PublishOptions
+from sybline.client.timeouts import effective_timeout_s
 from sybline.v1 import messaging_pb2, mq_pb2
 
 # A publish with an idempotency key is not retried when the cluster may have forgotten the key (P-8).
@@ -35,6 +43,12 @@ async def publish_idempotently(
     headers = with_unique_key(headers, options.unique_key)
     encoded = encode_headers(headers)
     check_size(len(data), encoded.size)
+    if acks := connection.order.list_acks_before([(options.exchange, key) if options.exchange else key]):
+        text = "an earlier ack was not confirmed in time, so the message is not stored"
+        late = UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
+        timeout_s = min(
+            timeout_s, await connection.order.wait_at_most(acks, effective_timeout_s(None, timeout_s), late)
+        )
     call = partial(
         connection.call,
         more=((IDEMPOTENCY_KEY, idempotency_key),),

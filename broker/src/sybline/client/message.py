@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import Generator
+from functools import partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, Literal, TypeAlias
 
 from sybline import limits
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import Delivered, DeliveryInfo
 from sybline.client.error_texts import describe_error
+from sybline.client.errors import UnavailableError
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.payload import Body
 from sybline.client.publish_options import Duration, read_duration_ms
@@ -19,6 +21,7 @@ from sybline.client.timeouts import check_timeout, effective_timeout_s
 RETURN_DELAY_S_MAX: Final = limits.RETURN_DELAY_MS_MAX // 1000
 # Delay of the nack after a cancelled block. An exiting program has closed its consumer by then.
 INTERRUPTED_S: Final = 1.0
+_Kind: TypeAlias = Literal["done", "returned", "rejected"]  # The lists of acks, nacks and rejects in `ConsumeStream`.
 
 
 class Confirmation:
@@ -45,7 +48,7 @@ class Message(Delivered):
     message is requeued without counting as a failed attempt.
     """
 
-    __slots__ = ("_consumer", "_request", "_stream")
+    __slots__ = ("_consumer", "_is_held", "_request", "_stream")
 
     def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo) -> None:
         self.id = id_
@@ -53,6 +56,7 @@ class Message(Delivered):
         self._info = info
         self._stream = stream
         self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
+        self._is_held = False  # Its ack waits for an earlier publish.
         self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.
 
     @property
@@ -94,7 +98,7 @@ class Message(Delivered):
         Args:
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        return self._settle(self._stream.done, timeout)
+        return self._settle("done", timeout)
 
     def nack(
         self, *, delay: Duration | None = 0.0, error: BaseException | str | None = None, timeout: float | None = None
@@ -106,7 +110,7 @@ class Message(Delivered):
             error: Why it failed, as an exception or a text. Peeks show its first 512 bytes.
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        return self._fail(self._stream.returned, read_delay_ms(delay), describe_error(error), timeout)
+        return self._settle("returned", timeout, read_delay_ms(delay), describe_error(error))
 
     def reject(self, *, error: BaseException | str | None = None, timeout: float | None = None) -> Confirmation:
         """Dead-letter the message, or delete it if its queue has no dead-letter queue.
@@ -115,16 +119,7 @@ class Message(Delivered):
             error: Why it failed, as an exception or a text. Peeks show its first 512 bytes.
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
-        return self._fail(self._stream.rejected, 0, describe_error(error), timeout)
-
-    def _fail(self, ids: list[int], delay_ms: int, error: str, timeout: float | None) -> Confirmation:
-        is_first = not self._request
-        confirmation = self._settle(ids, timeout)
-        if delay_ms and is_first:
-            self._stream.delays_ms[self.id] = delay_ms
-        if error and is_first:
-            self._stream.errors[self.id] = error
-        return confirmation
+        return self._settle("rejected", timeout, 0, describe_error(error))
 
     def _describe_exception(self, error: BaseException | None) -> str:
         """Return the error text for an exception that the program did not pass itself, or "" if that is turned off."""
@@ -145,29 +140,51 @@ class Message(Delivered):
         """
         await send_reply(self._stream.publisher, self.headers, body, headers, timeout)
 
-    def _settle(self, ids: list[int], timeout: float | None = None) -> Confirmation:
+    def _settle(self, kind: _Kind, timeout: float | None = None, delay_ms: int = 0, error: str = "") -> Confirmation:
         confirmation = Confirmation()
         confirmation._message = self
         confirmation._timeout = None if timeout is None else check_timeout(timeout)
-        if not self._request:
-            stream = self._stream
-            if stream.successor is not None:
-                kind = "done" if ids is stream.done else "returned" if ids is stream.returned else "rejected"
-                stream = self._stream = stream.prepare_ack_after_reconnect(self.id, len(self.body))
-                ids = getattr(stream, kind)
-            self._consumer = None
-            self._request = stream.requests + 1
-            stream.acked_bytes += len(self.body)
-            if not ids:  # Otherwise an earlier ack has already woken the writer.
-                stream.has_pending.set()
-                if stream.is_over and not stream.is_queue_deleted:
-                    text = "queue %r: an ack or nack came after the end of its RPC; message %d is delivered again"
-                    log.warning(text, stream.queue, self.id)
-            ids.append(self.id)
+        if self._request or self._is_held:
+            return confirmation
+        stream = self._stream
+        if kind == "done" and not stream.acks_affect_publishes:
+            self._send(kind)
+        else:
+            self._is_held = True
+            stream.order.add_ack(stream, self.id, partial(self._send_held, kind, delay_ms, error))
         return confirmation
 
+    def _send_held(self, kind: _Kind, delay_ms: int, error: str) -> tuple[ConsumeStream, int]:
+        self._send(kind)
+        self._is_held = False
+        if delay_ms:
+            self._stream.delays_ms[self.id] = delay_ms
+        if error:
+            self._stream.errors[self.id] = error
+        return self._stream, self._request
+
+    def _send(self, kind: _Kind) -> None:
+        stream = self._stream
+        if stream.successor is not None:
+            stream = self._stream = stream.prepare_ack_after_reconnect(self.id, len(self.body))
+        ids = getattr(stream, kind)
+        self._consumer = None
+        self._request = stream.requests + 1
+        stream.acked_bytes += len(self.body)
+        if not ids:  # Otherwise an earlier ack has already woken the writer.
+            stream.has_pending.set()
+            if stream.is_over and not stream.is_queue_deleted:
+                text = "queue %r: an ack or nack came after the end of its RPC; message %d is delivered again"
+                log.warning(text, stream.queue, self.id)
+        ids.append(self.id)
+
     async def _wait_until_stored(self, timeout: float | None) -> None:
-        await self._stream.wait_until_stored(self.id, self._request, effective_timeout_s(timeout, self._stream.timeout))
+        timeout_s = effective_timeout_s(timeout, self._stream.timeout)
+        if self._is_held:
+            text = "an earlier publish was not confirmed in time, and the ack still waits for it"
+            error = UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True)
+            timeout_s = await self._stream.order.wait_at_most([lambda: not self._is_held], timeout_s, error)
+        await self._stream.wait_until_stored(self.id, self._request, timeout_s)
 
     async def __aenter__(self) -> "Message":
         return self
@@ -176,16 +193,16 @@ class Message(Delivered):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if kind is None:
-            self._settle(self._stream.done)  # as `_ack_or_nack_on_exit` does, with one call less for each message
+            self._settle("done")  # as `_ack_or_nack_on_exit` does, with one call less for each message
         else:
             self._ack_or_nack_on_exit(kind, self._describe_exception(error))
 
     def _ack_or_nack_on_exit(self, kind: type[BaseException] | None, error: str = "") -> None:
         """Ack or nack at the end of `async with message`. `kind` is the type of the block's exception, if any."""
         if kind is None:
-            self._settle(self._stream.done)
+            self._settle("done")
         elif issubclass(kind, Exception):
-            self._fail(self._stream.returned, 0, error, None)
+            self._settle("returned", error=error)
         else:
             # The block was cancelled, or interrupted by Ctrl-C or `sys.exit`. If the consumer closes now, the message
             # is requeued without a failed attempt. Otherwise the program gave up only this message, for instance on a
@@ -195,7 +212,7 @@ class Message(Delivered):
 
     def _nack_unless_requeued(self) -> None:
         if not self._find_owning_stream()[0].is_over:
-            self._settle(self._stream.returned)
+            self._settle("returned")
 
 
 def read_delay_ms(delay: Duration | None) -> int:

@@ -27,6 +27,7 @@ from sybline.client.errors import (
     read_reason,
 )
 from sybline.client.frame import MESSAGE_COST, Frame
+from sybline.client.order import AckingStream, IsOver
 from sybline.client.retries import PAUSE_S
 from sybline.client.status import log
 from sybline.client.streams import run_duplex
@@ -37,6 +38,8 @@ FRAME_MESSAGES_MAX: Final = 4_000
 FRAMES_IN_FLIGHT_MAX: Final = 8
 HALVES_FROM: Final = 1_000  # With fewer unconfirmed messages, one frame is faster than two.
 SKIPPING_QUEUES_MAX: Final = 1_000  # `skipped` counts the skips of further queues under the name "".
+# A frame between two acks takes two commits. It counts as this large, so that `send` waits before frames time out.
+ORDERED_FRAME_BYTES: Final = 128 * limits.KIB
 _PATH: Final = "/sybline.v1.Streams/Publish"
 _TOO_OLD: Final = "MEMBERS_TOO_OLD"
 _NO_ROUTING_KEYS: Final = "there is no routing key of number"  # How release 0.2.0 rejects an extended frame.
@@ -67,6 +70,9 @@ class PublishStream:
         self._takes_extended = False
         self.skipped: Counter[str] = Counter()  # Of the messages that no caller awaited, by queue.
         self.duplicates: Counter[str] = Counter()  # Likewise.
+        self._is_blocked = False  # An alarm has ended the last RPC.
+        self._order = connection.order
+        self._order.publishers.add(self)
 
     # --- frames ---
     def _begin_frame(self, frame: Frame) -> None:
@@ -91,18 +97,35 @@ class PublishStream:
         """Replace the frame that is being filled with an empty one, and return the old frame."""
         frame, self._open = self._open, Frame()
         self._bytes += frame.size
+        frame.earlier_acks = self._order.list_acks_before(frame.keys)
         return frame
+
+    def seal_unawaited(self, stream: AckingStream) -> IsOver | None:
+        """Return what an ack must wait for, if a message of `send` could see it. Later messages get another frame.
+
+        No ack waits during an alarm, because it may take acks to end that.
+        """
+        frames = reversed(self._frames())
+        last = next((each for each in frames if each.has_unawaited_messages and stream.affects(each.keys)), None)
+        if last is None:
+            return None
+        if last is self._open:
+            last.size = max(last.size, ORDERED_FRAME_BYTES)
+            self._seal_frame()
+        return lambda: last.is_done or self._is_blocked
 
     def _take_frame(self) -> Frame | None:
         """Return the next frame to send, or None if there is none or it must wait for a confirm."""
-        if self._full and len(self._sent) < FRAMES_IN_FLIGHT_MAX:
-            if self._sent and (self._must_send_alone(self._full[0]) or self._must_send_alone(self._sent[0])):
-                return None
-            frame = self._full.popleft()
-        elif self._open.bodies and not self._sent:
-            frame = self._swap_open_frame()
-        else:
+        if self._open.bodies and not (self._sent or self._full):
+            self._full.append(self._swap_open_frame())
+        if not self._full or len(self._sent) >= FRAMES_IN_FLIGHT_MAX:
             return None
+        frame = self._full[0]
+        if self._sent and (self._must_send_alone(frame) or self._must_send_alone(self._sent[0])):
+            return None
+        if frame.earlier_acks and not self._order.are_over(frame.earlier_acks, self._may_send):
+            return None
+        self._full.popleft()
         self._assign_sequence(frame)
         self._sent.append(frame)
         return frame
@@ -116,7 +139,7 @@ class PublishStream:
         self._next += len(frame.bodies)
 
     def _on_confirm(self, response: pb.PublishResponse) -> None:
-        self._frame_messages = self._target_messages_per_frame()
+        self._frame_messages, self._is_blocked = self._target_messages_per_frame(), False
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()
             self._bytes -= frame.size
@@ -140,6 +163,7 @@ class PublishStream:
     def _notify_progress(self) -> None:
         self._progress.set()
         self._progress = asyncio.Event()
+        self._order.on_progress()
 
     # --- failures ---
     def keep_error(self, error: Exception) -> None:
@@ -201,6 +225,7 @@ class PublishStream:
                 if frame.fail(error):
                     self.keep_error(error)
         self._full = deque(frame for frame in self._full if not frame.needs_release_after_0_2)
+        self._notify_progress()
 
     def _drop_in_flight_frames(self) -> None:
         self._sent.clear()
@@ -215,6 +240,7 @@ class PublishStream:
         self._bytes = 0
         self._may_send.clear()
         self._alarm.set(math.inf)
+        self._notify_progress()
 
     def _reset_producer(self) -> None:
         """Switch to a new producer id, and renumber the unconfirmed frames."""
@@ -267,6 +293,8 @@ class PublishStream:
             with connection.members.using(session.channel):
                 await self._run_rpc(session)
         except grpc.aio.AioRpcError as error:
+            self._is_blocked = error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            self._order.on_progress()
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.
                 connection.status.note_connection_lost(

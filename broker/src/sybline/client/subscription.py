@@ -189,6 +189,7 @@ class Subscription:
         """Wait, up to a timeout, until all acks so far are stored. Failed acks are logged, not raised."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self._close_timeout_s()):
+                await self._connection.order.wait_for_held_acks()
                 for stream in filter(None, (self._resumable, *self._streams)):
                     await stream.flush()
 
@@ -212,6 +213,9 @@ class Subscription:
 
     async def close(self) -> None:
         """Send pending acks and close all consume RPCs."""
+        if self._connection.order.has_held_acks:
+            self.stop()
+            await self.flush()
         self._closing.set()
         self.messages.clear()  # Their streams end now, so they could not be acked.
         self._wakeup.set()

@@ -27,6 +27,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     EnqueueFrame,
     EnqueueMigrated,
+    FreeUniqueKeys,
     LeaseMessages,
     Nack,
     Reject,
@@ -37,6 +38,7 @@ from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.vhosts.names import QueueKey
 
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
+_NAMES_MESSAGES: Final = (Ack, Nack, Reject, FreeUniqueKeys)
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
 _PUBLISH_OVERHEAD_BYTES: Final = 128
 _OPTIONS_BYTES: Final = 32  # The encoded options of a run, without the group.
@@ -148,7 +150,7 @@ class Multiplexer:
             return
         if type(command) is LeaseMessages:
             weight += command.amount
-        elif isinstance(command, Ack | Nack | Reject):
+        elif isinstance(command, _NAMES_MESSAGES):
             weight += len(command.ranges)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
         self._submitted += 1
@@ -165,7 +167,7 @@ class Multiplexer:
 
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Like `ReplicatedLog.propose`, for a call that waits. Acks and nacks are batched."""
-        if not isinstance(command, Ack | Nack | Reject):
+        if not isinstance(command, _NAMES_MESSAGES):
             return await self._log.propose(command, deadline_s=deadline_s)
         reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self.submit(command, partial(set_outcome, reply), deadline_s)

@@ -28,6 +28,7 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.routing import exchange_admin
 from sybline.state_machine.queues.scanning import ScanReads
 from sybline.state_machine.reads.accounts import AccountReads
+from sybline.state_machine.reads.order import OrderReads
 from sybline.state_machine.reads.results import MessagesInLog
 from sybline.state_machine.reads.state import StateReads
 from sybline.state_machine.reads.subscriptions import SubscriptionReads
@@ -130,6 +131,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Reject: acks.decide_reject,
     commands.NackWithError: acks.decide_nack,
     commands.RejectWithError: acks.decide_reject,
+    commands.FreeUniqueKeys: acks.decide_free_unique_keys,
     commands.Tick: expiry.decide_tick,
     commands.DeclareQueue: queues.decide_declare_queue,
     commands.DeleteQueue: queues.decide_delete_queue,
@@ -197,7 +199,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 }
 
 
-class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, ScanReads, suspension.ExpiryReads):
+class StateMachine(
+    StateReads, OrderReads, AccountReads, SubscriptionReads, StreamReads, ScanReads, suspension.ExpiryReads
+):
     """The broker's replicated state machine. Its state depends only on the committed log entries."""
 
     def __init__(self) -> None:

@@ -118,6 +118,8 @@ FILE_ORIGINS: Final = 7  # New segments and cold files name the cluster's UID (A
 
 # --- release 0.8.0 ---
 ERROR_BUDGET: Final = 8  # The error texts of all queues share one budget (N-10).
+LATE_ACKS_WHILE_WAITING: Final = 8  # A late ack also counts for a message that is blocked or in a backoff (L-6).
+KEYS_FREED_BEFORE_ACKS: Final = 8  # A transaction frees unique keys before its publishes, and acks after them (O-6).
 
 
 def unsupported_version_message(version: int) -> str:

@@ -16,3 +16,14 @@ def error_texts_have_only_the_limit_of_their_queue(log):
     log.one_tick()
     kept = [each.error for each in log.machine.peek("q", 0)]
     assert kept == [*whole[:5], "KeyError: …", "KeyError: …", NOT_KEPT, whole[0]]
+
+
+@before("LATE_ACKS_WHILE_WAITING")
+def late_ack_fails_in_a_backoff_and_under_a_group_rate(log):
+    for name, options in {"backoff": {"retry_delay_ms": 60_000}, "rate": {"group_rate_limit": 5}}.items():
+        log.queue(name, **options)
+        log.send(name, group="acme")
+        held = log.fetch(log.root, name, lease_ms=1_000)
+        log.one_tick(2_000)
+        assert log.settle(log.root, name, held).failed
+        log.do(c.Purge(log.root, name, include_leased=False))

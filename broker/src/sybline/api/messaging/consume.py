@@ -345,7 +345,10 @@ class ConsumeStream:
         """Return a response that confirms the acks and nacks committed since the last one."""
         consumer = self._consumer
         self._is_keepalive_due = False
-        response = pb.ConsumeResponse()
+        response, machine = pb.ConsumeResponse(), self._api_context.machine()
+        if machine.ack_affects_publishes(consumer.key):
+            response.acks_affect_publishes = True
+            response.acks_affect_other_keys = machine.shares_state_with_other_keys(consumer.key)
         if self._session is not None:
             response.session.CopyFrom(self._session)
             self._session = None

@@ -11,6 +11,7 @@ from sybline.state_machine.commands.messages import (
     AnnouncePriority,
     Enqueue,
     EnqueueFrame,
+    FreeUniqueKeys,
     LeaseMessages,
     Nack,
     NackWithError,
@@ -51,6 +52,7 @@ ConsumerCommand: TypeAlias = (
     | Reject
     | NackWithError
     | RejectWithError
+    | FreeUniqueKeys
     | CloseSession
     | AnnounceConsumers
     | AnnouncePriority

@@ -8,7 +8,14 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
-from sybline.state_machine.versions import CONSUMER_TIMEOUTS, ERROR_TEXTS, MOVED_MESSAGES, RESUMED_CONSUMERS, Stored
+from sybline.state_machine.versions import (
+    CONSUMER_TIMEOUTS,
+    ERROR_TEXTS,
+    KEYS_FREED_BEFORE_ACKS,
+    MOVED_MESSAGES,
+    RESUMED_CONSUMERS,
+    Stored,
+)
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.binary import NUMBERS, column_from_bytes
 
@@ -252,6 +259,15 @@ class RejectWithError(Reject, frozen=True, tag=105):
     fields_since: ClassVar = {"error": ERROR_TEXTS}
 
 
+class FreeUniqueKeys(Command, frozen=True, tag=106):
+    """Free the unique keys of messages that the caller is about to ack or reject. They stay leased (O-6)."""
+
+    caller: Caller
+    queue: str
+    ranges: tuple[PositionRange, ...]
+    since = KEYS_FREED_BEFORE_ACKS
+
+
 class ResumeConsumer(Command, frozen=True, tag=98):
     """Transfer a reconnected consumer's unacked messages to its new session, and end its old sessions (T-12).
 
@@ -294,5 +310,6 @@ MessageCommand: TypeAlias = (
     | Reject
     | NackWithError
     | RejectWithError
+    | FreeUniqueKeys
     | Tick
 )

@@ -31,7 +31,7 @@ def remove(
     if isinstance(which, str):
         if reason == PURGED:
             deleted_messages.remember(
-                state, queue, deleted_messages.delivered_ranges(queue, with_leased=which == "all")
+                state, queue, deleted_messages.delivered_ranges(state, queue, with_leased=which == "all")
             )
         messages = queue.clear(keeps_leased=which == "unleased")
     else:

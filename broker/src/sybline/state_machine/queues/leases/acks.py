@@ -13,14 +13,22 @@ from typing import TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import Ack, Nack, NackWithError, PositionRange, Reject, RejectWithError
+from sybline.state_machine.commands import (
+    Ack,
+    FreeUniqueKeys,
+    Nack,
+    NackWithError,
+    PositionRange,
+    Reject,
+    RejectWithError,
+)
 from sybline.state_machine.dedup.retries import Outcome, outcome_key_prefix
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import error_budget, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
-from sybline.state_machine.queues.leases import requeuing
+from sybline.state_machine.queues.leases import late_acks, requeuing
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -41,7 +49,7 @@ class _AckClassifier:
         self._consumer = consumer
         self._scope = outcome_key_prefix(queue.number, outcome)
         self.leased: list[MessageRange] = []  # leased by the consumer
-        self.former: list[MessageRange] = []  # ready again since the consumer's lease expired (L-6)
+        self.former: list[MessageRange] = []  # requeued since the consumer's lease expired (L-6)
         self._named: list[tuple[int, int]] = []  # positions and counts of both
         self._repeated = 0  # Duplicates of the consumer's recent calls (G-4).
         self._failed: list[AckFailure] = []
@@ -62,8 +70,8 @@ class _AckClassifier:
 
     def _add_unleased(self, key: int, end: int, shift: int) -> None:
         while key < end:
-            stop, span = self._queue.requeued_range_or_gap_at(key, end)
-            if span is None or span.holder != self._consumer or span.avoid_until_ms:
+            stop, span = late_acks.find_formerly_held(self._state, self._queue, self._consumer, key, end)
+            if span is None:
                 self._classify_as_retry_or_failure(key + shift, stop - key, Reason.MESSAGE_NOT_FOUND)
             else:
                 self.former.append(span)
@@ -92,6 +100,8 @@ class _AckClassifier:
 
         def change() -> AnyReply:
             state, queue = self._state, self._queue
+            for span in self.former:
+                queue.retake_slots(span)
             # A dead letter that returns to its full queue makes it drop ready messages, which must not be these.
             for span in self.former if state.version >= versions.DROPS_SPARE_LATE_NACKS else ():
                 queue.detach_range(span)
@@ -206,7 +216,8 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     def requeue(span: MessageRange) -> None:
         _keep_error(state, queue, span, command)
         withhold(span)  # The expired lease was already counted as a failed attempt (L-6).
-        requeuing.requeue_after(state, queue, span, delay_ms(span))
+        backoff_left_ms, span.deadline_ms = max(0, span.deadline_ms - state.timer_ms), 0
+        requeuing.requeue_after(state, queue, span, delay_ms(span) or backoff_left_ms)
 
     return classified.decision(leased=fail, former=requeue)
 
@@ -242,12 +253,28 @@ def decide_reject(state: State, meta: Meta, command: Reject) -> Decision:
     return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 
 
+def decide_free_unique_keys(state: State, meta: Meta, command: FreeUniqueKeys) -> Decision:
+    """Handle FreeUniqueKeys. A message that the caller could not ack keeps its key."""
+    queue = _find_queue(state, command, Action.BATCH_ACK)
+    if isinstance(queue, Rejected):
+        return queue
+    classified = _classify(state, queue, command, Outcome.ACKED)
+
+    def change() -> AnyReply:
+        if queue.unique is not None:
+            for span in (*classified.leased, *classified.former):
+                queue.unique.of_messages.remove(span.key, span.end, keeps_rows=True)
+        return Done()
+
+    return change
+
+
 def _keep_error(state: State, queue: Queue, span: MessageRange, command: Nack | Reject) -> None:
     if isinstance(command, NackWithError | RejectWithError) and command.error:
         error_budget.set_error(state, queue, span.key, span.count, command.error)
 
 
-def _find_queue(state: State, command: Ack | Nack | Reject, action: Action) -> Queue | Rejected:
+def _find_queue(state: State, command: Ack | Nack | Reject | FreeUniqueKeys, action: Action) -> Queue | Rejected:
     """Return the command's queue after checking permissions and validating the command."""
     queue = find_consumed_queue(state, command.caller, command.queue, action)
     if not isinstance(queue, Rejected):
@@ -255,7 +282,9 @@ def _find_queue(state: State, command: Ack | Nack | Reject, action: Action) -> Q
     return queue
 
 
-def _classify(state: State, queue: Queue, command: Ack | Nack | Reject, outcome: Outcome) -> _AckClassifier:
+def _classify(
+    state: State, queue: Queue, command: Ack | Nack | Reject | FreeUniqueKeys, outcome: Outcome
+) -> _AckClassifier:
     classification = _AckClassifier(state, queue, command.caller.consumer, outcome)
     for item in command.ranges:
         for key_range in queue.moves.ranges_for_positions(item.position, item.count):

@@ -8,6 +8,7 @@ from itertools import chain, islice
 from typing import Final
 
 from sybline.state_machine import versions
+from sybline.state_machine.queues.leases.late_acks import lists_with_former_holders
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -36,7 +37,7 @@ def remember(state: State, queue: Queue, spans: Iterable[MessageRange]) -> None:
         queue.deleted = (queue.deleted + ids)[-RANGES_MAX:]
 
 
-def delivered_ranges(queue: Queue, *, with_leased: bool) -> Iterator[MessageRange]:
+def delivered_ranges(state: State, queue: Queue, *, with_leased: bool) -> Iterator[MessageRange]:
     """Yield the ranges that may have a consumer. Those whose lease has expired are at the head of the queue."""
-    requeued = islice(chain.from_iterable(returned for _, returned in queue.levels), RANGES_MAX)
+    requeued = islice(chain.from_iterable(lists_with_former_holders(state, queue)), RANGES_MAX)
     return chain(queue.leased if with_leased else (), requeued)

@@ -63,6 +63,12 @@ class MessageGroup(Struct, gc=False):
         if held and self.key_at(held - 1) > (key := self.key_at(held)):  # They have had slots before.
             self._swap(self.find(key, 0, held), held, held + messages)
 
+    def retake_slots(self, key: int, messages: int) -> None:
+        """Give slots to consecutive blocked messages, which need not be the first."""
+        start = self.find(key, self.slots, self.slots + self.blocked)
+        self._swap(self.find(key, 0, self.slots), start, start + messages)
+        self.slots += messages
+
     def return_slots(self, key: int, messages: int) -> None:
         """Block consecutive messages that have slots."""
         start = self.find(key, 0, self.slots)

@@ -407,6 +407,19 @@ class QueueMessages(Paged):
                 tables.groups[number].return_slots(span.key, span.count)
                 self.update_group_schedule(number, tables.groups[number])
 
+    def retake_slots(self, span: MessageRange) -> None:
+        """Undo `return_slots` for a range, if it is blocked."""
+        tables = self.marked
+        if tables is None or tables.blocked.at(span.key) is None:
+            return
+        self._unblock(tables, span)
+        self.level_of(span.key).returned.add(span)
+        for number, start, count in tables.ranges_with_group(span.key, span.end):
+            tables.groups[number].retake_slots(start, count)
+        if self.turns is not None:
+            for number, _, _ in tables.ranges_with_group(span.key, span.end):
+                self.update_group_schedule(number, tables.groups[number])
+
     def unblock_and_rotate_groups(self, numbers: Sequence[int], span: MessageRange) -> None:
         """Unblock `span` for delivery, and move the groups in `numbers` to the back of the round-robin order.
 
