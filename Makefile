@@ -63,7 +63,7 @@ sync: $(STAMP)  ## install everything into .venv, from the hashed lock
 run: $(RUNS)  ## three members on loopback: shows a publish, a killed leader and a consume, then serves until Ctrl-C
 	@exec $(BIN)/sybline dev --members 3 --data-dir dev_data --demo --restart
 
-QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/operator \
+QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/promises tests/operator \
   tests/simulation tests/release/test_inputs.py)
 test: sync  ## the quick tests; they need only Python and make
 	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" --durations=10 $(QUICK)

@@ -1,0 +1,156 @@
+"""Each promise of the manual holds with each queue option."""
+
+from contextlib import closing
+from datetime import UTC, datetime
+
+import grpc
+import pytest
+from kombu import Producer, Queue
+
+from sybline.celery import countdowns
+from sybline.queue_options import FIELDS
+from sybline.service import scans
+from sybline.v1 import queues_pb2 as pb
+from tests.broker.celery.kombu_programs import use
+from tests.support.drain import Drain
+from tests.support.option_rows import JOBS, OPTION_ROWS, TENANT
+
+
+@pytest.mark.parametrize("option", FIELDS, ids=lambda each: each.name)
+def test_option_has_a_row_that_sets_it(option):
+    value = OPTION_ROWS.get(option.name, {}).get(option.name, option.default)
+    assert value != option.default, "add a row to OPTION_ROWS"
+
+
+async def test_late_ack_nack_or_reject_counts_while_nobody_else_has_the_job(scene):
+    for verdict in ("ack", "nack", "reject"):
+        await scene.create(verdict)
+        async with scene.consume(verdict, consumer_timeout=1) as worker:
+            job = await worker.receive()
+            worker.set_prefetch(0)
+            await scene.set_pause(True, verdict)
+            scene.api.log.advance(2)
+            assert (await scene.broker.queue_info(verdict)).leased == 0
+            await getattr(job, verdict)()
+            left = JOBS if verdict == "nack" or scene.is_stream else JOBS[1:]
+            assert await scene.bodies(verdict) == left
+            await scene.set_pause(False, verdict)
+            scene.api.log.advance(7)
+            worker.set_prefetch(1)
+            assert (await worker.receive()).body == (JOBS[1] if scene.is_stream else left[0])
+
+
+async def test_late_ack_of_a_purged_job_succeeds(scene):
+    await scene.create()
+    async with scene.consume(consumer_timeout=1) as worker:
+        job = await worker.receive()
+        await scene.set_pause(True)
+        scene.api.log.advance(2)
+        if not scene.is_stream:
+            assert await scene.broker.purge("q") == len(JOBS)
+        await job.ack()
+
+
+@pytest.mark.parametrize("state", ["READY", "BLOCKED"])
+async def test_purge_deletes_exactly_what_was_counted(scene, monkeypatch, state):
+    monkeypatch.setattr(scans, "SLICE_MESSAGES", 1)  # Each deletion can change the state of the next message.
+    await scene.create()
+    await scene.set_pause(True)
+    selected = pb.MessageFilter(states=[f"MESSAGE_STATE_{state}"])
+    if scene.is_stream:
+        with pytest.raises(grpc.RpcError, match="stream"):
+            await scene.call("PurgeMatching", filter=selected)
+        assert await scene.bodies() == JOBS
+        return
+    monkeypatch.setattr(scans, "CALL_S", 60)
+    seen = [each.body for each in (await scene.call("FindMessages", filter=selected)).messages]
+    assert (await scene.call("CountMessages", filter=selected)).matched == len(seen)
+    assert (await scene.call("PurgeMatching", filter=selected)).purged == len(seen)
+    assert await scene.bodies() == [each for each in JOBS if each not in seen]
+
+
+# With these alone, a task may wait for its countdown in a worker (docs/reference/celery.md).
+UNAFFECTED_BY_EARLY_DELIVERY = (
+    "max_messages",
+    "max_bytes",
+    "overflow",
+    "limits_",
+    "max_priority",
+    "retry_",
+    "dead_letter",
+    "single_",
+    "exclusive",
+    "auto_delete",
+    "expires",
+    "retention",
+    "tenant",
+)
+
+
+@pytest.mark.parametrize("headers", [{}, {"x-sybline-group": TENANT}, {"x-deduplication-header": "k"}], ids=str)
+async def test_countdown_waits_in_the_queue_if_an_early_delivery_would_evade_a_rule(scene, monkeypatch, headers):
+    monkeypatch.setattr(countdowns, "clock", scene.api.clock)
+    await scene.create(jobs=(), **({"max_bytes": 10_000} if "max_bytes" in scene.row else {}))
+    await scene.set_pause(True)
+    task = {"task": "shop.work", "eta": datetime.fromtimestamp(scene.api.clock.wall_ms() / 1000 + 8, UTC).isoformat()}
+
+    def send_twice(connection):
+        for _ in range(2):
+            Producer(connection).publish("", routing_key="q", headers=task | headers, declare=[Queue("q")])
+
+    await use(scene.api, send_twice)
+    stored = 1 if "x-deduplication-header" in headers and any("unique" in name for name in scene.row) else 2
+    may_hold = not headers and all(any(each in name for each in UNAFFECTED_BY_EARLY_DELIVERY) for name in scene.row)
+    assert (await scene.broker.queue_info("q")).scheduled == (0 if may_hold else stored)
+    scene.api.log.advance(9)
+    assert (len(await scene.bodies()), (await scene.broker.queue_info("q")).scheduled) == (stored, 0)
+
+
+async def test_drain_starts_no_job_that_can_wait_for_the_next_connection(scene, monkeypatch):
+    await scene.broker.create_queue("long")
+    await scene.broker.publish("long", b"running")
+    worker = await scene.amqp.channel()
+    await scene.create(jobs=(), channel=worker)
+    await scene.amqp_consume(worker)
+    await worker.call("basic.consume", queue="long")
+    assert (await worker.receive()).body == b"running"
+    with closing(Drain(scene.amqp, monkeypatch)) as drain:
+        await drain.start()
+        await scene.broker.publish("q", b"new", group=TENANT)
+        await drain.pass_time(1)
+        if is_deleted_with_the_worker := scene.row.keys() & {"exclusive", "auto_delete"}:
+            assert (await worker.receive()).body == b"new"
+        await worker.call("basic.qos", prefetch_count=1)
+        assert not worker.inbox
+        worker.send("basic.ack", delivery_tag=0, multiple=True)
+        await drain.expect_end(worker.client)
+    assert is_deleted_with_the_worker or await scene.bodies() == [b"new"]
+
+
+async def test_redrive_drops_nothing_and_each_job_runs_once_more(scene):
+    if scene.is_stream:  # It has no dead letters, but it can get those of a queue.
+        await scene.broker.create_queue("source", dead_letter_exchange="dlx")
+        await scene.broker.publish_many("source", JOBS)
+        async with scene.broker.consume("source") as failing:
+            for _ in JOBS:
+                await (await failing.receive()).reject()
+        await scene.create(jobs=())
+        await scene.call("RedriveMessages", "failed", target="q")
+        assert await scene.bodies() == JOBS
+        return
+    await scene.create(dead_letter_exchange="dlx")
+    async with scene.consume() as worker:
+        for _ in JOBS:
+            await (await worker.receive()).reject()
+        # It has the key of a dead letter, and takes the room of another one.
+        is_duplicate = await scene.broker.publish("q", b"again", group=TENANT, unique_key="job 1")
+        await scene.set_pause(True)
+        await scene.call("RedriveMessages", "failed")
+        await scene.set_pause(False)
+        for body in JOBS if is_duplicate else [b"again", *JOBS]:
+            job = await worker.receive()
+            assert (job.body, job.group) == (body, TENANT)
+            await job.ack()
+            if await scene.bodies("failed"):
+                await scene.call("RedriveMessages", "failed")
+        assert await scene.bodies() == await scene.bodies("failed") == []
