@@ -19,6 +19,7 @@ from msgspec import msgpack
 from sybline.management import app
 from sybline.state_machine import commands as c
 from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues.queue_page import dump_queue
 from sybline.state_machine.vhosts.names import queue_key
 from tests.broker.management.management_site import serving_management
 from tests.broker.rest.rest_site import request, serving_rest_of
@@ -49,7 +50,7 @@ def fill(api, caller, names, body):
 def victims(api):
     state = api.log.machine._state
     vhosts = [state.vhosts[number] for number in VICTIMS]
-    return [msgpack.encode((each.dump(), [queue.dump() for queue in each.queues.values()])) for each in vhosts]
+    return [msgpack.encode((each.dump(), [dump_queue(queue) for queue in each.queues.values()])) for each in vhosts]
 
 
 async def check(api, make_call, calls):

@@ -13,7 +13,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import Reason
 from sybline.util.binary import NUMBERS, column_from_bytes
 from tests.conservation.checker import Checker

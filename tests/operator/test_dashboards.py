@@ -19,7 +19,7 @@ from charts import dashboards
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.structures.throttle import Throttle
-from sybline.state_machine.reads.state import GroupStats
+from sybline.state_machine.reads.statistics import GroupStats
 from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.telemetry.metrics import Metrics
 from tests.support.monitored import Machine, Member, queue

@@ -10,7 +10,7 @@ from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
 
 

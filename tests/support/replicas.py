@@ -41,7 +41,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import (
     AckResult,
     AnyReply,

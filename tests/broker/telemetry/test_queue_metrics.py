@@ -6,7 +6,7 @@ from sybline import limits
 from sybline.state_machine.commands import DeclareQueue, PutVhost, VhostSettings
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.telemetry.queue_metrics import QueueMetrics
 from sybline.telemetry.vhost_metrics import render_vhost_metrics
 from tests.support.monitored import queue

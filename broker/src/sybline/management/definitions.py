@@ -23,7 +23,7 @@ from sybline.state_machine.declared.queue_definition import derive_options_witho
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 
 _OPERATOR_POLICY: Final = "operator_policy"
 _VHOST_LIMITS: Final = "vhost-limits"

@@ -26,7 +26,7 @@ from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import SeeInListing
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.state_machine.vhosts.policies import PolicyMatch
 from sybline.state_machine.vhosts.totals import totals_of

@@ -45,7 +45,7 @@ from sybline.state_machine.declared.stored_options import (
     QueueConfig,
     StoredOptions,
 )
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
 _CHANGE_ATTEMPTS_MAX: Final = 20  # Each attempt that fails has lost to a change that succeeded.

@@ -8,16 +8,16 @@ from sybline import limits
 from sybline.service.errors import TrustedText
 from sybline.service.jobs import MessageContent
 from sybline.service.validation import invalid
-from sybline.state_machine.queues import peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.groups import hash_group_name
+from sybline.state_machine.queues.structures.states import LEASED
 
 REASONS: Final = (DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW)
 GROUP: Final = "group"
 STATE: Final = "state"
 _HEADER: Final = "header:"
-_STATE_LABELS: Final = {peeking.LEASED: "unacked"}  # A count names the states as the manual does.
+_STATE_LABELS: Final = {LEASED: "unacked"}  # A count names the states as the manual does.
 
 ReadValue: TypeAlias = Callable[[ScannedMessage, MessageContent], str]
 
@@ -44,7 +44,7 @@ class MessageFilter(NamedTuple):
     @property
     def possible_states(self) -> frozenset[str]:
         """The states in which a message can match; empty for all."""
-        return self.states or frozenset([peeking.LEASED] if self.holder else [])
+        return self.states or frozenset([LEASED] if self.holder else [])
 
     def describe(self) -> dict[str, object]:
         """Return the conditions under their names in the API, for the audit log."""

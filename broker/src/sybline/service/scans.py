@@ -22,8 +22,8 @@ from sybline.service.validation import invalid
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.sizes import OWN_SIZES, average_size
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.queues.peeking import BLOCKED, LEASED, READY, RETAINED, SCHEDULED
 from sybline.state_machine.queues.scanning import ScanBounds, ScannedMessage, Selection
+from sybline.state_machine.queues.structures.states import BLOCKED, LEASED, READY, RETAINED, SCHEDULED
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.streams.segments import RetainedRange
 

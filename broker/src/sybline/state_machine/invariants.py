@@ -7,9 +7,11 @@ from itertools import pairwise
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.queues import side_tables
 from sybline.state_machine.queues.dead_lettering import dead_letters, moving, wait_lists
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.removal import LOST
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.state import State
@@ -34,7 +36,7 @@ def check_invariants(state: State) -> None:
         _check_leases(state, queue)
         _check_moved_messages(queue)
         _check_dead_letter_links(state, queue)
-        assert queue.errors is None or all(map(queue.holds_key, queue.errors.keys())), "no error outlives its message"
+        side_tables.check_invariants(queue)
     for vhost in state.vhosts.values():
         _check_vhost(state, vhost)
         _check_routing(vhost)
@@ -74,7 +76,6 @@ def _check_delivery_tables(queue: Queue) -> None:
         return
     for table in (tables.marks, tables.expiries, tables.header_sizes):
         assert sum(row[1] for row in table) == table.messages
-        assert all(queue.holds_key(key) for row in table for key in (row[0], row[0] + row[1] - 1)), "marks leave too"
     assert tables.expiries.earliest_ms() == min((row[2] for row in tables.expiries), default=None)
     assert tables.schedule.earliest_ms() == min((row[2] for row in tables.schedule), default=None)
     for span in tables.overdue:
@@ -104,7 +105,9 @@ def _check_groups(queue: Queue) -> None:
             free = limit - group.slots if own is None else own.count_free_slots(number, group)
             assert group.deliverable == max(0, min(group.blocked, free))
             for index in range(group.slots) if own is not None and own.holds_redeliveries(number) else ():
-                assert not queue.requeued_between(key := group.key_at(index), key + 1), "it awaits a turn (F-20)"
+                assert not group_slots.requeued_between(queue, key := group.key_at(index), key + 1), (
+                    "it awaits a turn (F-20)"
+                )
             assert bool(group.ticket) == bool(group.deliverable), "a group with a free slot is in line (F-17)"
     assert sum(group.blocked for group in groups) == tables.blocked.messages
     if turns is not None:
@@ -119,7 +122,6 @@ def _check_unique_keys(queue: Queue) -> None:
     queue.unique.of_messages.check_invariants()
     queue.unique.recent.check_invariants()
     for key, _, is_taken in queue.unique.of_messages.dump():
-        assert queue.holds_key(key), "no unique key outlives its message (F-19)"
         assert not (is_taken and queue.parked.spans.at(key)), "a dead letter frees its unique key (F-19)"
 
 

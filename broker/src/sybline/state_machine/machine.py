@@ -28,9 +28,12 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.routing import exchange_admin
 from sybline.state_machine.queues.scanning import ScanReads
 from sybline.state_machine.reads.accounts import AccountReads
+from sybline.state_machine.reads.delivery import DeliveryReads
+from sybline.state_machine.reads.inspection import InspectionReads
 from sybline.state_machine.reads.order import OrderReads
 from sybline.state_machine.reads.results import MessagesInLog
 from sybline.state_machine.reads.state import StateReads
+from sybline.state_machine.reads.statistics import StatisticsReads
 from sybline.state_machine.reads.subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.settings import cluster
@@ -200,7 +203,16 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 
 
 class StateMachine(
-    StateReads, OrderReads, AccountReads, SubscriptionReads, StreamReads, ScanReads, suspension.ExpiryReads
+    StateReads,
+    DeliveryReads,
+    InspectionReads,
+    StatisticsReads,
+    OrderReads,
+    AccountReads,
+    SubscriptionReads,
+    StreamReads,
+    ScanReads,
+    suspension.ExpiryReads,
 ):
     """The broker's replicated state machine. Its state depends only on the committed log entries."""
 

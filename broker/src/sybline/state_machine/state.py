@@ -25,6 +25,7 @@ from sybline.state_machine.owners.ownership import Ownership
 from sybline.state_machine.queues.dead_lettering.wait_lists import WaitLists
 from sybline.state_machine.queues.losses import DeletedQueues, Losses
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.queue_page import PagedQueue
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.error_texts import ErrorMemory
 from sybline.state_machine.queues.structures.messages import SharedByteCounter
@@ -244,7 +245,7 @@ class State:
 
     def add_queue(self, vhost: int, name: str, declared: Declared, *, dead_letter_of: str) -> Queue:
         """Create a queue whose name is not in use."""
-        queue = Queue(self.next_number, name, declared, dead_letter_of, vhost)
+        queue = PagedQueue(self.next_number, name, declared, dead_letter_of, vhost)
         self.next_number += 1
         self.index_queue(queue)
         return queue

@@ -9,7 +9,7 @@ from sybline.replication.interface import Membership, PeerStatus, ReplicationSta
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.streams.reads import StreamView
 from sybline.telemetry.exposition import Family, label_text, render_family

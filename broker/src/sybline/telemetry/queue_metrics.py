@@ -23,7 +23,7 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 from sybline.state_machine.queues.uniqueness import DUPLICATE, split_duplicates
 from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_throttling_option, may_hold
-from sybline.state_machine.reads.state import GroupStats, QueueStats
+from sybline.state_machine.reads.statistics import GroupStats, QueueStats
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.telemetry.exposition import Family, label_text, render_family

@@ -5,7 +5,7 @@ from itertools import chain, islice, repeat, zip_longest
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.telemetry.exposition import Family, label_text, render_family
 from sybline.telemetry.member_metrics import StateMachineView
 from sybline.telemetry.queue_metrics import queue_labels

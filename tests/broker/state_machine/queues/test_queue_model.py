@@ -8,7 +8,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Purge, Redrive, Unbind
-from sybline.state_machine.queues.peeking import READY
+from sybline.state_machine.queues.structures.states import READY
 from sybline.state_machine.replies import AckResult, AnyReply, Enqueued, Moved, Rejected
 from tests.broker.state_machine.queues.queue_model import Answered, Model
 from tests.support.replicas import Replicas, batch, failures_of, frame, ranges_of

@@ -23,21 +23,29 @@ from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
-from sybline.state_machine.queues import peeking
 from sybline.state_machine.queues.peeking import PeekedMessage
+from sybline.state_machine.queues.structures.states import (
+    BACKLOG_STATES,
+    BLOCKED,
+    DELAYED,
+    LEASED,
+    PARKED,
+    READY,
+    RETAINED,
+    SCHEDULED,
+)
 from sybline.state_machine.replies import Delivery, Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 STATES: Final = {
-    peeking.READY: pb.MESSAGE_STATE_READY,
-    peeking.LEASED: pb.MESSAGE_STATE_LEASED,
-    peeking.DELAYED: pb.MESSAGE_STATE_DELAYED,
-    peeking.PARKED: pb.MESSAGE_STATE_WAITING,
-    peeking.SCHEDULED: pb.MESSAGE_STATE_SCHEDULED,
-    peeking.BLOCKED: pb.MESSAGE_STATE_BLOCKED,
-    peeking.RETAINED: pb.MESSAGE_STATE_RETAINED,
+    READY: pb.MESSAGE_STATE_READY,
+    LEASED: pb.MESSAGE_STATE_LEASED,
+    DELAYED: pb.MESSAGE_STATE_DELAYED,
+    PARKED: pb.MESSAGE_STATE_WAITING,
+    SCHEDULED: pb.MESSAGE_STATE_SCHEDULED,
+    BLOCKED: pb.MESSAGE_STATE_BLOCKED,
+    RETAINED: pb.MESSAGE_STATE_RETAINED,
 }
-_REDRIVABLE: Final = frozenset((peeking.READY, peeking.BLOCKED))
 _PEEK_PAGE_SIZE: Final = 20  # The default page size.
 _IDS_MAX: Final = limits.MOVES_PER_COMMAND_MAX  # Per call.
 _RESPONSE_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX - 100_000  # The margin covers the framing of each message.
@@ -211,7 +219,7 @@ class MessageAdministration:
         moved, kept = self._count_already_moved(command), 0
         if command.target and not self._machine().queue_number(command.caller.queue_key(command.target)):
             raise queue_not_found(command.target)
-        if not (states := _REDRIVABLE & (only.states or _REDRIVABLE)):
+        if not (states := BACKLOG_STATES & (only.states or BACKLOG_STATES)):
             raise invalid("filter", "only ready and blocked dead letters can be redriven")
         # A message that was published to a queue's own dead-letter queue moves too, as it does without a filter.
         is_own = scan.machine().is_own_dead_letter_queue(scan.key)

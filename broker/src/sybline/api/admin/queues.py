@@ -39,7 +39,7 @@ from sybline.state_machine.permissions.messages import DeclareReplyQueue
 from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, SeeInListing
 from sybline.state_machine.queues.uniqueness import split_duplicates
 from sybline.state_machine.reads.flow import NEW_HOLDING_OPTIONS, count_backlog, find_throttling_option
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import queues_pb2 as pb

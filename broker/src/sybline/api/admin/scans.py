@@ -23,8 +23,8 @@ from sybline.service.validation import check_known_fields, check_queue_name, inv
 from sybline.state_machine.commands import Purge
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
-from sybline.state_machine.queues.peeking import LEASED
 from sybline.state_machine.queues.scanning import ScannedMessage
+from sybline.state_machine.queues.structures.states import LEASED
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 

@@ -30,7 +30,7 @@ from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import DeclarePassively
 from sybline.state_machine.permissions.topology import SendAmqpMethod
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 
 

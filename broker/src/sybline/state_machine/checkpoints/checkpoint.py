@@ -18,6 +18,7 @@ from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.meta import TermStart
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.queue_page import PagedQueue, dump_queue
 from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
 from sybline.state_machine.timing.calendar import LogTimeConverter
@@ -226,7 +227,7 @@ def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
         state.vhosts[number].max_share = max_share
     owners: dict[Queue, str] = {}
     for number in column_from_bytes(PAGE_NUMBERS, root.queues):
-        queue, owner = Queue.decode(reader.read(number), reader)
+        queue, owner = PagedQueue.decode(reader.read(number), reader)
         state.index_queue(queue)
         owners[queue] = owner
         reader.record_source_page(queue, number)
@@ -261,7 +262,7 @@ def _rebuild_derived(state: State) -> None:
 
 def dump(state: State) -> bytes:
     """Return the state as bytes to compare."""
-    queues, vhosts = [each.dump() for each in state.queues.values()], [each.dump() for each in state.vhosts.values()]
+    queues, vhosts = list(map(dump_queue, state.queues.values())), [each.dump() for each in state.vhosts.values()]
     return _encoder.encode(_dump(state, expand_rows, queues, vhosts))
 
 

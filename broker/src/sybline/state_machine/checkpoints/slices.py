@@ -16,6 +16,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.checkpoints import checkpoint
 from sybline.state_machine.checkpoints.rows import DigestibleRows, Expand, Part
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.queue_page import dump_queue
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -99,4 +100,4 @@ def _dump_functions(state: State, first: int) -> Iterator[Callable[[Expand], tup
         yield partial(checkpoint.dump_top_level, state)
     owners: Iterator[Vhost | Queue] = chain(state.vhosts.values(), state.queues.values())
     for each in islice(owners, max(first - 1, 0), None):
-        yield each.dump
+        yield partial(dump_queue, each) if isinstance(each, Queue) else each.dump

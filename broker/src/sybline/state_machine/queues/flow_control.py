@@ -11,6 +11,7 @@ from typing import Final
 
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.group_limits import GroupException, GroupLimits
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.throttle import Throttle
@@ -60,8 +61,8 @@ def apply_exceptions(state: State, queue: Queue, exceptions: Mapping[int, GroupE
         queue.group_limits.put_exception(number, exception, state.now_ms)
         if queue.marked is not None and (group := queue.marked.groups.get(number)) is not None:
             for key in [group.key_at(index) for index in range(group.slots)]:
-                queue.return_slots(key, key + 1)
-            queue.update_group_schedule(number, group)
+                group_slots.return_slots(queue, key, key + 1)
+            group_slots.update_group_schedule(queue, number, group)
     state.timers.group_rates.arm(queue)
     apply_flow_options(state, queue, queue.options)
 
@@ -74,7 +75,7 @@ def wake_groups(state: State) -> None:
         assert queue.group_limits is not None
         number = queue.group_limits.wake_next()
         if (group := queue.ensure_attribute_tables().groups.get(number)) is not None:
-            queue.update_group_schedule(number, group)
+            group_slots.update_group_schedule(queue, number, group)
 
 
 def apply_changed_group_limits(state: State) -> None:
@@ -100,10 +101,10 @@ def _apply_group_limit(state: State, queue: Queue, budget: int) -> int:
         return used
     rows = list(islice(tables.marks.between(turns.sweep.key, END), budget + 1))
     for key, count, _, _, number, _ in rows[:budget]:
-        queue.return_slots(key, key + count)
+        group_slots.return_slots(queue, key, key + count)
         group = tables.groups.get(number)
         if group is not None and group.blocked and key <= group.key_at(group.slots) < key + count:
-            queue.update_group_schedule(number, group)
+            group_slots.update_group_schedule(queue, number, group)
     if len(rows) > budget:
         turns.sweep = GroupLimitProgress(rows[-1][0], state.now_ms)
     else:

@@ -9,17 +9,19 @@ from msgspec import Struct
 from sybline.state_machine.commands import PositionRange
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.queues.structures.states import (
+    BLOCKED,
+    BUSY_STATES,
+    DELAYED,
+    LEASED,
+    PARKED,
+    READY,
+    SCHEDULED,
+)
 from sybline.state_machine.timing.calendar import LogTimeConverter
-
-READY = "ready"
-LEASED = "leased"
-DELAYED = "delayed"
-PARKED = "parked"
-SCHEDULED = "scheduled"
-BLOCKED = "blocked"
-RETAINED = "retained"  # In a stream.
 
 
 class PeekedMessage(Struct, frozen=True):
@@ -52,7 +54,7 @@ def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b
             yield PeekedMessage(
                 key,
                 key if moved is None else moved.position,
-                READY if state == BLOCKED and queue.is_within_group_unacked_limit(key) else state,
+                READY if state == BLOCKED and group_slots.is_within_group_unacked_limit(queue, key) else state,
                 queue.body_bytes(key, 1, span.size_bytes),
                 span.failures,
                 span.acquired_count,
@@ -95,5 +97,5 @@ def messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[Me
 
 def pending_messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
     """Like `messages_at`, for the messages that are ready, blocked or scheduled."""
-    busy = (queue.leased, queue.delayed, queue.parked.spans)
+    busy = queue.range_sets_in(BUSY_STATES)
     return (span for span in messages_at(queue, positions) if all(spans.at(span.key) is None for spans in busy))

@@ -7,10 +7,12 @@ the list that holds them, such as the ready or the leased list.
 from typing import Final, Literal
 
 from sybline.state_machine import versions
+from sybline.state_machine.queues import side_tables
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.queues.structures.states import PARKED
 from sybline.state_machine.state import State
 
 # The reasons besides those of `deaths.py`.
@@ -34,11 +36,13 @@ def remove(
                 state, queue, deleted_messages.delivered_ranges(state, queue, with_leased=which == "all")
             )
         messages = queue.clear(keeps_leased=which == "unleased")
+        side_tables.on_clear(queue)
     else:
         if reason in (PURGED, LOST):
             deleted_messages.remember(state, queue, (which,))
         messages = which.count
         queue.account_for_removed(which.key, messages, which.size_bytes)
+        side_tables.on_remove(queue, which.key, which.key + messages)
     counters = queue.counters
     if reason == ACKED:
         counters.settled += messages
@@ -71,6 +75,7 @@ def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     Later messages of the same ordering group can then be delivered (F-8).
     """
     queue.park(span, reason)
+    side_tables.on_move(queue, (span,), PARKED)
     if state.version >= versions.WAIT_LISTS:
         state.waits.wake(queue.number)  # A queue that drops its oldest does not count them while they can move.
     elif queue.options.routes_dead_letters:  # No single queue tells it when a binding or room appears.

@@ -13,9 +13,11 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
-from sybline.state_machine.queues.peeking import BLOCKED, LEASED, READY, ranges_by_state
+from sybline.state_machine.queues.peeking import ranges_by_state
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.queues.structures.states import BLOCKED, LEASED, READY
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
 
@@ -166,5 +168,5 @@ def _add_details(queue: Queue, keys: list[int], listed: list[ScannedMessage], se
         for key, each in pairs:
             each.group = queue.marked.group_of(key)
     for key, each in pairs if queue.turns is not None and (selection.states or selection.with_exact_states) else ():
-        if each.state == BLOCKED and queue.is_within_group_unacked_limit(key):
+        if each.state == BLOCKED and group_slots.is_within_group_unacked_limit(queue, key):
             each.state = READY

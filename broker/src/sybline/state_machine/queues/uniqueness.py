@@ -1,4 +1,4 @@
-"""Checks, takes and expires the keys of unique jobs (F-19). `structures/messages.py` frees those of messages."""
+"""Checks, takes and expires the keys of unique jobs (F-19). `side_tables.py` frees those of messages."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.statistics import QueueStats
 
 GROUP_PAUSED: Final = "group_paused"
 NEW_HOLDING_OPTIONS: Final = ("group_rate_limit", GROUP_PAUSED)  # Release 0.6.0 does not know these.

@@ -3,11 +3,12 @@
 These functions mutate the state while a command is applied, and cannot fail.
 """
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.queues import error_budget, removal
+from sybline.state_machine.queues import removal, side_tables
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
@@ -122,9 +123,9 @@ def _route_dead_letter(
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
-    position, error = queue.moves.body_position(key), queue.error_of(key)
+    position = queue.moves.body_position(key)
     marks = queue.attributes_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
-    measured, unique_key = marks, queue.unique_key_of(key)
+    measured, arrivals = marks, side_tables.copy_rows(queue, key, key + 1, "dead_letter")
     if state.streams and any(map(retention.counts_all_headers, plan.takers)):
         measured = marks._replace(header_bytes=dead_letter_routes.header_size(queue, key))
     if is_parked:
@@ -144,9 +145,7 @@ def _route_dead_letter(
             add_count(target.counters.refused, overflow.SKIPPED, 1)
         else:
             kept = measured if measured is marks or retention.counts_all_headers(target) else marks
-            append_moved_message(
-                state, target, position, size_bytes, kept, dead_letter_info, error=error, unique_key=unique_key
-            )
+            append_moved_message(state, target, position, size_bytes, kept, dead_letter_info, arrivals)
     for target in plan.skippers:
         add_count(target.counters.refused, overflow.SKIPPED, 1)
     return True
@@ -219,11 +218,9 @@ def move_to_target(
     fits = target.has_room(size_bytes) if is_redrive else overflow.accepts_dead_letter(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
-    error = "" if dead_letter_info is None else source.error_of(key)  # A redriven message starts afresh.
-    marks, unique_key = source.attributes_of(key), source.unique_key_of(key)
-    append_moved_message(
-        state, target, position, size_bytes, marks, dead_letter_info, error=error, unique_key=unique_key
-    )
+    marks = source.attributes_of(key)
+    arrivals = side_tables.copy_rows(source, key, key + 1, "redrive" if dead_letter_info is None else "dead_letter")
+    append_moved_message(state, target, position, size_bytes, marks, dead_letter_info, arrivals)
     if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
@@ -236,9 +233,7 @@ def append_moved_message(
     size_bytes: int,
     marks: MessageAttributes,
     dead_letter_info: DeadLetterInfo | None,
-    *,
-    error: str = "",
-    unique_key: bytes = b"",
+    arrivals: Iterable[side_tables.Arrival] = (),
 ) -> None:
     """Append a message whose body is already in the log to a queue that has room for it. It is never a duplicate."""
     target.counters.moved_in += 1
@@ -250,10 +245,8 @@ def append_moved_message(
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
     target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
-    if error:
-        error_budget.set_error(state, target, key, 1, error)
-    if unique_key:
-        target.ensure_unique_keys().of_messages.append(key, unique_key, bool(target.options.unique_until))
+    for arrive in arrivals:
+        arrive(state, target, key)
     if marks is UNMARKED and target.is_plain:
         target.append_without_delivery_options(key, 1, size_bytes, state.now_ms)
     else:

@@ -4,8 +4,9 @@ Whether a message is a duplicate depends on whether an earlier one was stored, a
 duplicates before it. So such a publish is decided while it is stored, one stretch of messages after the other.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TypeAlias
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
@@ -15,11 +16,75 @@ from sybline.state_machine.queues import uniqueness
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, count_messages_and_bytes
+from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
 _Routes: TypeAlias = Mapping[int, tuple[Queue, ...]]  # By key number.
+
+
+class _Stretch(NamedTuple):
+    """Consecutive messages that enter the same queues."""
+
+    part: SameKeyMessages
+    queues: tuple[Queue, ...]  # Those of the route for which the messages are no duplicates.
+    unique_keys: Mapping[bytes, int]  # The place of each message that has one, by its digest.
+
+
+class _StretchCutter:
+    """Cuts a part into stretches, each by the state of the queues when it is asked for.
+
+    Invariant: storing a message of a stretch cannot change whether a later one of it is a duplicate. So a stretch ends
+    before a key that it has already, before a taken key, which a drop could free, and at the limit of keys. The cuts
+    end the runs of a queue, so another cut needs a new state version.
+    """
+
+    def __init__(self, state: State, part: SameKeyMessages, queues: tuple[Queue, ...], *, drops: bool) -> None:
+        self._state, self._part, self._queues, self._drops = state, part, queues, drops
+        self._unique = [queue for queue in queues if queue.options.is_unique]
+        self._keyed: deque[tuple[int, int, bytes]] = deque()  # The places [first, end) of neighbours with one key.
+        self._free_keys = 0  # Before the first key of the latest stretch.
+        self.start = 0  # The place of the next stretch.
+
+    def read_keys(self, header_runs: Iterable[tuple[int, bytes]]) -> None:
+        """Read the count and the digest of each run of messages with the same headers."""
+        at = 0
+        for messages, digest in header_runs:
+            if digest and self._unique:
+                self._keyed.append((at, at + messages, digest))
+            at += messages
+
+    def cut_next(self) -> _Stretch:
+        keys: dict[bytes, int] = {}
+        at = self.start
+        while self._keyed:
+            first, end, digest = self._keyed[0]
+            if (at := max(at, first)) >= end:
+                self._keyed.popleft()
+                continue
+            taken = [
+                each for each in self._unique if self._drops and uniqueness.is_duplicate(self._state, each, digest)
+            ]
+            if self.start < at and (taken or digest in keys or len(keys) >= self._free_keys):
+                return self._cut(at, keys)
+            if not keys:
+                self._free_keys = min(map(uniqueness.count_free_keys, self._unique))
+            keys[digest] = at - self.start
+            if self._drops and (len(taken) == len(self._unique) or at > first):
+                # The rest of the run shares one fate, even if a full queue has dropped its first message at once.
+                dropping = [each for each in self._unique if each.options.overflow == "drop_oldest"]
+                return self._cut(end, keys, taken + dropping)
+            at += 1
+            if taken:
+                return self._cut(at, keys, taken)
+        return self._cut(self._part.run.count, keys)
+
+    def _cut(self, end: int, keys: Mapping[bytes, int], without: Sequence[Queue] = ()) -> _Stretch:
+        part, self.start = self._part.cut(self.start, end), end
+        return _Stretch(
+            part, tuple([each for each in self._queues if each not in without]) if without else self._queues, keys
+        )
 
 
 class DuplicateFilter:
@@ -38,7 +103,6 @@ class DuplicateFilter:
         self._rows = HeaderRows(command.headers)
         self._digests = {stored: hash_unique_key(stored) for stored in command.headers.sets}
         self._drops = type(command) is not EnqueueMigrated  # Those were accepted by their first broker.
-        self._seen: dict[int, int] = {}  # By key number, the messages so far.
         self._duplicates: dict[tuple[int, Queue], list[int]] = {}  # See `Reason.DUPLICATE`.
 
     def count_runs(self, parts: Sequence[SameKeyMessages]) -> int:
@@ -51,78 +115,44 @@ class DuplicateFilter:
             first += part.run.count
         return runs
 
-    def split(self, parts: Sequence[SameKeyMessages], rejections: dict[int, KeyRejected]) -> Iterator[SameKeyMessages]:
-        """Yield all messages with their target queues. The caller must store each result before it takes the next.
-
-        Messages that do not fit are added to `rejections`, which already has those that failed other checks.
-        """
+    def store_all(self, parts: Sequence[SameKeyMessages], writer: PublishWriter) -> None:
+        """Store the whole publish without its duplicates. What does not fit is added to the writer's rejections."""
         first = 0
         for part in parts:
-            number = part.run.key_number
-            queues = self._routes.get(number, ())
-            for stretch in self._find_stretches(part, first, queues):
-                before = self._seen.get(number, 0)
-                self._seen[number] = before + stretch.run.count
-                if number in rejections and rejections[number].stored <= before:
-                    yield stretch
-                    continue
-                fits = stretch.run.count
-                if (rejection := self._check_room(stretch)) is not None:
-                    fits = rejection.stored
-                    rejections[number] = KeyRejected(number, rejection.refused, before + fits)
-                for queue in queues if fits and stretch.queues is not queues else ():
-                    if queue not in (stretch.queues or ()):
-                        self._count_duplicates(number, queue, before, fits)
-                yield stretch
+            queues = self._routes.get(part.run.key_number, ())
+            cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
+            cutter.read_keys(
+                (count, self._digests[each]) for count, each in self._rows.header_runs(first, part.run.count)
+            )
+            while cutter.start < part.run.count:
+                self._store(cutter.cut_next(), queues, writer)
             first += part.run.count
 
-    def _find_stretches(
-        self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...]
-    ) -> Iterator[SameKeyMessages]:
-        """Split a part so that the messages of each result have the same targets. `first` is its place in the frame."""
-        unique = [queue for queue in queues if queue.options.is_unique]
-        keys: dict[bytes, int] = {}  # Those of the stretch that begins at `start`, with their places in it.
-        start = at = room = 0
+    def _store(self, stretch: _Stretch, routed: tuple[Queue, ...], writer: PublishWriter) -> None:
+        number, fits = stretch.part.run.key_number, stretch.part.run.count
+        if not writer.is_rest_rejected(number):
+            before = writer.stored.get(number, 0)
+            if (rejection := self._check_room(stretch)) is not None:
+                fits = rejection.stored
+                writer.rejections[number] = KeyRejected(number, rejection.refused, before + fits)
+            if fits and stretch.queues is not routed:
+                for queue in routed:
+                    if queue not in stretch.queues:
+                        self._count_duplicates(number, queue, before, fits)
+        writer.store(*stretch)
 
-        def take(end: int, targets: tuple[Queue, ...]) -> SameKeyMessages:
-            nonlocal start, keys
-            stretch = part.cut(start, end)._replace(queues=targets, unique_keys=keys)
-            start, keys = end, {}
-            return stretch
-
-        for messages, stored in self._rows.header_runs(first, part.run.count) if unique else ():
-            digest, end = self._digests[stored], at + messages
-            while digest and at < end:
-                taken = self._find_taken(unique, digest)
-                if start < at and (taken or digest in keys or len(keys) >= room):
-                    yield take(at, queues)  # Storing these may take the key, or free it by a drop.
-                    continue
-                room = room if keys else min(map(uniqueness.count_free_keys, unique))
-                keys[digest] = at - start
-                # The messages after the first with the same headers share their fate, however many they are.
-                is_rest = self._drops and (len(taken) == len(unique) or at > end - messages)
-                if is_rest:  # The first may have been dropped at once.
-                    taken += [queue for queue in unique if queue.options.overflow == "drop_oldest"]
-                at = end if is_rest else at + 1
-                if taken or is_rest:
-                    yield take(at, tuple([queue for queue in queues if queue not in taken]))
-            at = end
-        if start < part.run.count:
-            yield take(part.run.count, queues)
-
-    def _find_taken(self, queues: Sequence[Queue], digest: bytes) -> list[Queue]:
-        return [queue for queue in queues if self._drops and uniqueness.is_duplicate(self._state, queue, digest)]
-
-    def _check_room(self, stretch: SameKeyMessages) -> KeyRejected | None:
-        queues, load = stretch.queues or (), count_messages_and_bytes((stretch,))
-        rejection = None
+    def _check_room(self, stretch: _Stretch) -> KeyRejected | None:
+        part, queues, unique_keys = stretch
+        load, rejection = count_messages_and_bytes((part,)), None
         if not all(overflow.can_accept(self._state, queue, load) for queue in queues):
-            rejection = accept_what_fits(self._state, (stretch,), dict.fromkeys(queues, overflow.NO_LOAD))
-        first_keyed = next(iter(stretch.unique_keys.values()), stretch.run.count)
-        for queue in queues if first_keyed < (stretch.run.count if rejection is None else rejection.stored) else ():
+            rejection = accept_what_fits(self._state, (part,), dict.fromkeys(queues, overflow.NO_LOAD))
+        first_keyed = next(iter(unique_keys.values()), part.run.count)
+        if first_keyed >= (part.run.count if rejection is None else rejection.stored):
+            return rejection
+        for queue in queues:
             if queue.options.is_unique and uniqueness.count_free_keys(queue) <= 0:
                 full = Rejected(Reason.UNIQUE_KEYS_FULL, queue.name, (limits.UNIQUE_KEYS_MAX,))
-                return KeyRejected(stretch.run.key_number, full, first_keyed)
+                return KeyRejected(part.run.key_number, full, first_keyed)
         return rejection
 
     def _count_duplicates(self, number: int, queue: Queue, first: int, messages: int) -> None:

@@ -1,10 +1,8 @@
-"""Reads the runs of a publish (consecutive messages with one routing key), and stores them in queues."""
+"""Reads the runs of a publish (consecutive messages with one routing key)."""
 
 from array import array
-from bisect import bisect_right
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import accumulate, groupby
+from collections.abc import Iterable, Iterator
+from itertools import groupby
 from typing import NamedTuple
 
 from sybline import limits
@@ -14,24 +12,12 @@ from sybline.state_machine.commands import (
     DeliveryOptions,
     Enqueue,
     EnqueueFrame,
-    EnqueueMigrated,
     EnqueueRun,
 )
-from sybline.state_machine.meta import Meta
-from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderColumns, HeaderRows
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
-from sybline.state_machine.queues import uniqueness
-from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.enqueue.overflow import Load
-from sybline.state_machine.queues.queue import Queue, add_count
-from sybline.state_machine.queues.routing.destinations import Destinations
-from sybline.state_machine.queues.structures.groups import hash_group_name
-from sybline.state_machine.queues.structures.marks import MessageAttributes
-from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.streams.retention import counts_all_headers
 from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.binary import NUMBERS, column_from_bytes
 
@@ -44,9 +30,6 @@ class SameKeyMessages(NamedTuple):
     delivery_options: DeliveryOptions = NO_DELIVERY_OPTIONS
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
     header_bytes: int = 0  # See `MessageAttributes`.
-    # `duplicates.py` sets these two.
-    queues: tuple[Queue, ...] | None = None  # The queues of the route for which the messages are no duplicates.
-    unique_keys: Mapping[bytes, int] = {}  # The place of each message that has one, by its digest.
 
     def cut(self, start: int, end: int) -> "SameKeyMessages":
         """Return a part with only the messages in [start, end) of this one."""
@@ -64,7 +47,7 @@ class SameKeyMessages(NamedTuple):
 def count_messages_and_bytes(parts: Iterable[SameKeyMessages]) -> Load:
     """Return the message count and bytes that these parts add to each of their queues."""
     messages = body_bytes = largest_bytes = scheduled = scheduled_bytes = 0
-    for run, own_sizes, _, due_ms, _, _, _ in parts:
+    for run, own_sizes, _, due_ms, _ in parts:
         run_bytes = run.count * run.size_bytes if own_sizes is None else sum(own_sizes)
         messages += run.count
         body_bytes += run_bytes
@@ -76,7 +59,6 @@ def count_messages_and_bytes(parts: Iterable[SameKeyMessages]) -> Load:
     return Load(messages, body_bytes, largest_bytes, scheduled, scheduled_bytes)
 
 
-# --- reading ---
 def split_batch_into_same_key_messages(state: State, command: EnqueueFrame) -> list[SameKeyMessages]:
     """Split a published batch into `SameKeyMessages`. Raise ValueError if it is malformed."""
     own_sizes = _read_per_message_sizes(command)
@@ -114,12 +96,13 @@ def with_header_sizes(
         return parts
     rows, number, counted = HeaderRows(headers), 0, []
     for part in parts:
-        counted.append(part._replace(header_bytes=_average_header_bytes(rows, number, part.run.count, uncounted_bytes)))
+        counted.append(part._replace(header_bytes=average_header_bytes(rows, number, part.run.count, uncounted_bytes)))
         number += part.run.count
     return counted
 
 
-def _average_header_bytes(rows: HeaderRows, number: int, messages: int, uncounted_bytes: int) -> int:
+def average_header_bytes(rows: HeaderRows, number: int, messages: int, uncounted_bytes: int) -> int:
+    """Return the average size of the headers of consecutive messages, rounded up. Small ones count as 0."""
     sets = rows.header_runs(number, messages)
     return -(-sum([count * len(stored) for count, stored in sets if len(stored) > uncounted_bytes]) // messages)
 
@@ -188,138 +171,3 @@ def count_messages(command: Enqueue) -> int:
     else:
         validate_unary_publish(command)
     return sum(run.count for run in command.runs)
-
-
-# --- storing ---
-def store_messages_in_target_queues(
-    state: State,
-    meta: Meta,
-    destinations: Destinations,
-    parts: Iterable[SameKeyMessages],
-    rejections: Mapping[int, KeyRejected],
-) -> list[KeyRejected]:
-    """Append the messages to their target queues, and return a rejection for each full queue that skipped some.
-
-    Of a routing key whose index is in `rejections`, only the leading messages are stored that its record counts.
-    """
-    first = position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
-    vhost = state.vhost_of(destinations.command.caller)
-    is_delayed = isinstance(parts, list) and parts and parts[0].due_ms and not rejections
-    if is_delayed and _try_store_delayed_fast_path(state, destinations, parts, position):
-        return []
-    keys = destinations.command.routing_keys
-    is_moved = type(destinations.command) is EnqueueMigrated  # They can wait at their source, so they push out nothing.
-    stored: dict[int, int] = {}  # By key number.
-    routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key (R-7).
-    skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
-    headers: HeaderRows | None = None  # A stream needs the sizes of all headers.
-    for run, own_sizes, delivery_options, due_ms, header_bytes, targets, unique_keys in parts:
-        number, messages = run.key_number, run.count
-        before = stored.get(number, 0)
-        if number in rejections:
-            messages = min(messages, rejections[number].stored - before)
-        stored[number] = before + messages
-        if messages and number not in routes:
-            routes[number] = vhost.route(*destinations.of(number)) or ()
-        most_taken = 0
-        for queue in (routes[number] if targets is None else targets) if messages else ():
-            taken = messages
-            if queue.options.overflow == "skip" or is_moved:
-                taken = (
-                    0 if (number, queue) in skips else min(messages, _count_fitting(queue, run.size_bytes, own_sizes))
-                )
-                if taken < messages:
-                    skips.setdefault((number, queue), before + taken)
-                    _record_skipped_or_rejected(state, destinations.command, queue, messages - taken, taken)
-                if not taken:
-                    continue
-            sizes = own_sizes if own_sizes is None or taken == run.count else own_sizes[:taken]
-            if unique_keys:
-                uniqueness.take_keys(state, queue, position, taken, unique_keys)
-            if queue.is_plain and delivery_options is NO_DELIVERY_OPTIONS and not header_bytes:
-                queue.append_without_delivery_options(position, taken, run.size_bytes, state.now_ms, sizes)
-            else:
-                kept = MessageAttributes(
-                    delivery_options.ttl_ms,
-                    delivery_options.priority,
-                    hash_group_name(delivery_options.group),
-                    keys[number],
-                    header_bytes,
-                )
-                if counts_all_headers(queue) and isinstance(command := destinations.command, EnqueueFrame):
-                    headers = headers or HeaderRows(command.headers)
-                    kept = kept._replace(header_bytes=_average_header_bytes(headers, position - first, run.count, 0))
-                if number in destinations.headers and _needs_cc_keys_from_log(
-                    state, queue, destinations.headers[number]
-                ):
-                    queue.mark_dirty()
-                    queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
-                overflow.store_and_drop_excess(
-                    state, queue, MessageRange(position, taken, run.size_bytes, 0), sizes, kept, due_ms
-                )
-            queue.counters.published += taken
-            if most_taken:  # Each queue takes the leading messages, so these are in an earlier one too.
-                state.count_copies(vhost.number, min(taken, most_taken))
-            most_taken = max(most_taken, taken)
-        position += run.count
-    return [KeyRejected(number, Rejected(Reason.SKIPPED, queue.name), took) for (number, queue), took in skips.items()]
-
-
-def _record_skipped_or_rejected(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
-    """Count messages that a full queue did not store: as rejected if that fails the publish, else as skipped."""
-    session = state.sessions.get(command.caller.consumer)
-    is_nacked = session is not None and session.connection is not None
-    if state.version >= versions.NACKS_ARE_REJECTIONS and (is_nacked or queue.declared.type.skips_are_rejections):
-        reason = Reason.QUEUE_FULL if queue.free_capacity(0) <= taken else Reason.QUEUE_BYTES_FULL
-        queue.count_rejected(reason.value, messages, state.now_ms)
-    else:
-        add_count(queue.counters.refused, overflow.SKIPPED, messages)
-
-
-def _needs_cc_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
-    """Return whether dead-lettering will need the message's CC and BCC keys, which only the log stores."""
-    return (
-        has_cc_keys(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
-    )
-
-
-def _try_store_delayed_fast_path(
-    state: State, destinations: Destinations, parts: Iterable[SameKeyMessages], position: int
-) -> bool:
-    """Fast path for messages whose only option is a delay. Return False, with no change, if it does not apply."""
-    vhost = state.vhost_of(destinations.command.caller)
-    routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
-    rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)
-    copies = 0
-    for run, own_sizes, delivery_options, due_ms, header_bytes, _, _ in parts:
-        if (
-            not due_ms
-            or own_sizes is not None
-            or delivery_options.ttl_ms
-            or delivery_options.priority
-            or delivery_options.group
-            or header_bytes
-        ):
-            return False
-        if len(queues := routes[run.key_number]) > 1:
-            copies += run.count * (len(queues) - 1)
-        for queue in queues:
-            rows[queue].append((position, run.count, due_ms, run.size_bytes))
-        position += run.count
-    if not all(queue.is_plain for queue in rows):
-        return False
-    state.count_copies(vhost.number, copies)
-    for queue, of_queue in rows.items():
-        queue.counters.published += sum([row[1] for row in of_queue])
-        storing.store_delayed_fast_path(state, queue, of_queue)
-    return True
-
-
-def _count_fitting(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
-    """Return how many messages, from the first on, fit within the queue's length and byte limits."""
-    if own_sizes is None:
-        return queue.free_capacity(size_bytes)
-    if not queue.config.max_bytes:
-        return queue.free_capacity(0)
-    free_bytes = queue.config.max_bytes - queue.bytes + queue.excluded_bytes
-    return min(queue.free_capacity(0), bisect_right(list(accumulate(own_sizes)), free_bytes))

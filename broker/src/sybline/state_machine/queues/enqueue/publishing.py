@@ -26,10 +26,10 @@ from sybline.state_machine.queues.enqueue.parts import (
     count_messages_and_bytes,
     header_counting_threshold,
     split_batch_into_same_key_messages,
-    store_messages_in_target_queues,
     validate_unary_publish,
     with_header_sizes,
 )
+from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
@@ -122,12 +122,13 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         duplicates = None
 
     def change() -> AnyReply:
+        writer = PublishWriter(state, meta, destinations, rejections)
         if duplicates is None:
-            skips = store_messages_in_target_queues(state, meta, destinations, parts, rejections)
+            writer.store_all(parts)
+            skips = writer.list_skips()
         else:
-            stretches = duplicates.split(parts, rejections)
-            skips = store_messages_in_target_queues(state, meta, destinations, stretches, rejections)
-            skips += duplicates.list_duplicates()
+            duplicates.store_all(parts, writer)
+            skips = writer.list_skips() + duplicates.list_duplicates()
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
             _count_queue_full_rejections(state, command, destinations, rejections)
@@ -176,7 +177,7 @@ def _route_keys(
             continue
         found = find_queues(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
         rejected, queues = (found, vhost.route(*destination) or ()) if isinstance(found, Rejected) else (None, found)
-        runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _, _, _, _ in of_key])
+        runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _, _ in of_key])
         stored_runs += runs * len(queues)
         rejected = rejected or check_run_count(stored_runs)
         if rejected is None and vhost.settings.max_bytes is not None:
@@ -376,9 +377,7 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 
 
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
-    store_messages_in_target_queues(
-        state, meta, Destinations(command, {}), list(map(SameKeyMessages, command.runs)), {}
-    )
+    PublishWriter(state, meta, Destinations(command, {}), {}).store_all(list(map(SameKeyMessages, command.runs)))
     if command.idempotency_key:
         scope = state.accounts.dedup_namespace_of(command.caller)
         state.idempotency.store(scope, command.idempotency_key, command.digest, meta.index, state.now_ms)

@@ -13,7 +13,9 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.metadata.sizes import OWN_SIZES, merge_size_runs
+from sybline.state_machine.queues import side_tables
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.key_table import Row
 from sybline.state_machine.queues.structures.marks import MessageAttributes
 from sybline.state_machine.queues.structures.messages import SECOND_MAX
@@ -66,9 +68,9 @@ def store_messages(
         state.timers.schedules.arm(queue, due_ms)
     else:
         if own_groups:
-            queue.append_to_groups(span, own_groups)
+            group_slots.append_to_groups(queue, span, own_groups)
         else:
-            queue.append_ready(span, marks)
+            group_slots.append_ready(queue, span, marks)
         if marks.ttl_ms or options.message_ttl_ms:
             ttl_ms = min(marks.ttl_ms or options.message_ttl_ms, options.message_ttl_ms or marks.ttl_ms)
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
@@ -105,8 +107,7 @@ def enqueue_due_messages(state: State) -> None:
 
 def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
     tables = queue.ensure_attribute_tables()
-    has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
-    has_marks = has_marks or (queue.unique is not None and bool(queue.unique.of_messages))
+    has_marks = queue.options.message_ttl_ms > 0 or side_tables.may_have_scheduled_rows(queue)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
     positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
@@ -143,8 +144,9 @@ def _store_due_range(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
     own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
     marks = queue.attributes_of(position)
-    unique_keys = [] if queue.unique is None else list(queue.unique.of_messages.between(position, position + messages))
+    arrivals = side_tables.copy_rows(queue, position, position + messages, "due")
     queue.account_for_removed(position, messages, size_bytes)
-    for former, digest, is_taken in unique_keys:
-        queue.ensure_unique_keys().of_messages.append(key + former - position, digest, is_taken)
+    side_tables.on_remove(queue, position, position + messages)
+    for arrive in arrivals:
+        arrive(state, queue, key)
     store_messages(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)

@@ -31,6 +31,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
 from sybline.state_machine.queues.leases import late_acks, requeuing
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
@@ -101,7 +102,7 @@ class _AckClassifier:
         def change() -> AnyReply:
             state, queue = self._state, self._queue
             for span in self.former:
-                queue.retake_slots(span)
+                group_slots.retake_slots(queue, span)
             # A dead letter that returns to its full queue makes it drop ready messages, which must not be these.
             for span in self.former if state.version >= versions.DROPS_SPARE_LATE_NACKS else ():
                 queue.detach_range(span)
@@ -262,8 +263,7 @@ def decide_free_unique_keys(state: State, meta: Meta, command: FreeUniqueKeys) -
 
     def change() -> AnyReply:
         if queue.unique is not None:
-            for span in (*classified.leased, *classified.former):
-                queue.unique.of_messages.remove(span.key, span.end, keeps_rows=True)
+            queue.unique.free(classified.leased + classified.former)
         return Done()
 
     return change

@@ -9,7 +9,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, LeaseMessages, ResumeConsumer
 from sybline.state_machine.meta import Decision
-from sybline.state_machine.queues import ttl
+from sybline.state_machine.queues import side_tables, ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
@@ -24,6 +24,7 @@ from sybline.state_machine.queues.leases.round_robin import take_round_robin
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
+from sybline.state_machine.queues.structures.states import LEASED
 from sybline.state_machine.replies import AnyReply, Delivery, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 
@@ -158,9 +159,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _LeasePlan, 
     if queue.throttle is not None and (rate := queue.options.rate) is not None:
         granted = sum([span.count for span in spans[len(plan.renewed) :]])
         queue.throttle = queue.throttle.spend_tokens(rate, granted, state.now_ms)
-    if queue.unique is not None and queue.options.unique_until != "ack":
-        for span in spans[len(plan.renewed) :]:
-            queue.unique.of_messages.remove(span.key, span.end, keeps_rows=True)
+    side_tables.on_move(queue, spans[len(plan.renewed) :], LEASED)
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
         if queue.source is not None and state.version < versions.WAIT_LISTS:

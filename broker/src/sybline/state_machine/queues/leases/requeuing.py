@@ -11,11 +11,13 @@ from msgspec import structs
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues import side_tables
 from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, dead_letter_or_drop
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.removal import remove
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
+from sybline.state_machine.queues.structures.states import DELAYED, READY
 from sybline.state_machine.state import State
 
 DELAYS_PER_TICK_MAX: Final = 300  # From state version 3 on. Each takes up to 100 us.
@@ -112,12 +114,12 @@ def _subrange(span: MessageRange, key: int, end: int) -> MessageRange:
 def _requeue_range(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> None:
     if not delay_ms:
         queue.level_of(span.key).returned.add(span)
-        if queue.group_limits is not None:
-            queue.return_slots(span.key, span.end)
+        side_tables.on_move(queue, (span,), READY)
         state.waits.wake(queue.number)  # It may drop them to take a dead letter.
         return
     span.deadline_ms = state.timer_ms + delay_ms
     queue.delayed.add(span)
+    side_tables.on_move(queue, (span,), DELAYED)
     state.timers.delays.arm(queue, span.deadline_ms)
 
 

@@ -10,6 +10,7 @@ from sybline.state_machine.queues.leases.response_capacity import (
     add_ready_ranges_to_plan,
 )
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.groups import MessageGroup
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
@@ -57,8 +58,8 @@ def _check_requeued(queue: Queue, returned: RangeSet, messages: int) -> Iterable
         heads.append((span.key, span.key + min(span.count, messages)))
         messages -= span.count
     for key, end in heads:
-        queue.return_slots(key, end)
-    return [span for key, end in heads for span in queue.requeued_between(key, end)]
+        group_slots.return_slots(queue, key, end)
+    return [span for key, end in heads for span in group_slots.requeued_between(queue, key, end)]
 
 
 def _take_from_next_groups(
@@ -99,7 +100,7 @@ def _take_from_next_groups(
     if own is not None:
         for number in numbers:
             own.spend_tokens(number, span.count // len(numbers), now_ms, tables.groups)
-    queue.unblock_and_rotate_groups(numbers, span)
+    group_slots.unblock_and_rotate_groups(queue, numbers, span)
     return span
 
 

@@ -4,7 +4,7 @@ They are indexed by sort key, apart from the ready and unacked lists, so they su
 lazily.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
@@ -102,14 +102,12 @@ class MessageAttributeTables:
                 found.append(span)
         return found
 
-    def keep_only(self, leased: Iterable[MessageRange]) -> None:
-        """Drop all entries except those of the `leased` messages. The caller must then rebuild the group index."""
-        kept = [(span.key, span.end) for span in leased]
-        for table in (self.marks, self.expiries, self.schedule, self.header_sizes):
+    def keep_only(self, kept: list[tuple[int, int]]) -> None:
+        """Drop all entries outside these [key, end) ranges. The caller must then rebuild the group index."""
+        for table in (self.marks, self.expiries, self.header_sizes):
             table.keep_only(kept)
         overdue = [span for key, end in kept for span in self.expired_while_leased_between(key, end)]
         self.overdue.clear()
-        self.blocked.clear()
         for span in overdue:
             self.overdue.add(span)
 

@@ -1,16 +1,14 @@
 """A queue's messages, in one list per state, and the operations that move them between states.
 
-A message is ready, leased, delayed (by a nack's delay or a retry backoff), scheduled (published with a delay), parked
-(waiting to be dead-lettered) or blocked (behind earlier messages of its ordering group).
+`states.py` names the states. Each priority has two lists of ready messages. `fresh` is a FIFO. `returned` allows
+inserts anywhere, and holds requeued messages and the first message of each ordering group.
 
-Each priority has two lists of ready messages. `fresh` is a FIFO. `returned` allows inserts anywhere, and holds requeued
-messages and the first message of each ordering group. With `group_max_unacked`, groups are served round-robin, and
-their messages are leased directly from `blocked`.
+These operations change only the lists. Rules report each move to `side_tables.py`, for what is kept beside them.
 """
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from heapq import merge
 from operator import attrgetter, mul
 from typing import Final, NamedTuple
@@ -19,8 +17,7 @@ from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.metadata.sizes import OWN_SIZES, PerMessageSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.error_texts import ErrorTexts
-from sybline.state_machine.queues.structures.group_limits import GroupLimits, HeldGroups
-from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
+from sybline.state_machine.queues.structures.group_limits import GroupLimits
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.key_table import END, KeyTable
 from sybline.state_machine.queues.structures.marks import UNMARKED, MessageAttributes, MessageAttributeTables
@@ -28,11 +25,14 @@ from sybline.state_machine.queues.structures.moves import MoveRecords
 from sybline.state_machine.queues.structures.parking import ParkedMessages, ParkedRange
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
+from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin
 from sybline.state_machine.queues.structures.unique_keys import UniqueKeys
 from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1
+# The attributes of a queue that `side_tables.py` keeps in step with the lists. Each is None until it is needed.
+SIDE_TABLE_SLOTS: Final = ("errors", "unique", "marked")
 _key = attrgetter("key")
 
 
@@ -66,7 +66,6 @@ class QueueMessages(Paged):
     __slots__ = (
         "bytes",
         "delayed",
-        "errors",
         "excluded",
         "excluded_bytes",
         "excludes_leased",
@@ -77,7 +76,6 @@ class QueueMessages(Paged):
         "last_key",
         "leased",
         "levels",
-        "marked",
         "max_priority",
         "moves",
         "orders_groups",
@@ -91,7 +89,7 @@ class QueueMessages(Paged):
         "returned",
         "shared",
         "turns",
-        "unique",
+        *SIDE_TABLE_SLOTS,
     )
 
     def __init__(self, max_priority: int, *, orders_groups: bool) -> None:
@@ -150,8 +148,8 @@ class QueueMessages(Paged):
 
     def break_reference_cycles(self) -> None:
         """Clear a deleted queue's back references, so that it is freed without the cyclic garbage collector."""
-        self.errors = None
-        self.turns = self.group_limits = self.unique = None
+        for slot in {*SIDE_TABLE_SLOTS, "turns", "group_limits"} - {"marked"}:  # That one has lists too.
+            setattr(self, slot, None)
         nobody, marked = Paged(), self.marked
         tables = (
             ()
@@ -233,6 +231,17 @@ class QueueMessages(Paged):
         if self.marked is not None:
             yield from self.marked.scheduled(key, end)
 
+    def range_sets_in(self, states: Iterable[str]) -> list[RangeSet]:
+        """Return the lists of these states that can hold a message after its first delivery."""
+        lists: dict[str, list[RangeSet]] = {
+            READY: [returned for _, returned in self.levels],
+            LEASED: [self.leased],
+            DELAYED: [self.delayed],
+            PARKED: [self.parked.spans],
+            BLOCKED: [] if self.marked is None else [self.marked.blocked],
+        }
+        return [spans for state in states for spans in lists[state]]
+
     def mixed_size_ranges(self) -> Iterator[tuple[int, int]]:
         """Yield (first key, count) for each range that stores per-message sizes in `own_sizes`."""
         return ((span.key, span.count) for span in self.ranges() if span.size_bytes >= OWN_SIZES)
@@ -253,11 +262,6 @@ class QueueMessages(Paged):
     def attributes_of(self, key: int) -> MessageAttributes:
         """Return a message's delivery attributes, such as priority and group."""
         return UNMARKED if self.marked is None else self.marked.attributes_of(key)
-
-    def unique_key_of(self, key: int) -> bytes:
-        """Return the digest of a message's unique key, or b"" if the queue knows none."""
-        rows = () if self.unique is None else self.unique.of_messages.between(key, key + 1)
-        return next((digest for _, digest, _ in rows), b"")
 
     def priority_of(self, key: int) -> int:
         """Return the priority of a message in this queue. All messages of a range have the same."""
@@ -287,17 +291,6 @@ class QueueMessages(Paged):
         for level in reversed(self.levels):
             if level.fresh.messages or level.returned.messages:
                 yield from level.in_order()
-
-    def requeued_range_or_gap_at(self, key: int, end: int) -> tuple[int, MessageRange | None]:
-        """Return (stop, range) for the requeued messages that start at `key`, clipped to `end`, at any priority.
-
-        If `key` is in no `returned` list, return (the end of the gap, None).
-        """
-        for _, returned in self.levels:
-            end, span = returned.range_or_gap_at(key, end)
-            if span is not None:
-                return end, span
-        return end, None
 
     # --- in ---
     def append_without_delivery_options(
@@ -331,135 +324,21 @@ class QueueMessages(Paged):
         self.bytes += body_bytes
         self.shared.bytes += body_bytes + header_bytes
 
-    def append_ready(self, span: MessageRange, marks: MessageAttributes) -> None:
-        """Append messages to the ready list of their priority, or behind the earlier messages of their group."""
-        priority = marks.priority and min(marks.priority, self.max_priority)
-        level = self.level(priority) if priority else self.levels[0]
-        if not (marks.group and self.orders_groups):
-            level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
-            return
-        tables = self.ensure_attribute_tables()
-        firsts = int(self.turns is None and marks.group not in tables.groups)
-        group = tables.groups.add_messages(marks.group, span.key, span.count)
-        if firsts:
-            group.slots = 1
-            level.returned.add(MessageRange(span.key, 1, span.size_bytes, span.entered_s))
-        if span.count > firsts:
-            rest = MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s)
-            tables.blocked.add(rest)
-            self._index_blocked_by_priority(tables, rest)
-        if self.turns is not None:
-            self.update_group_schedule(marks.group, group)
-
-    def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
-        """Like `append_ready`, for a queue with `group_max_unacked`. `numbers` has each message's group id."""
-        tables, turns, priority = self.ensure_attribute_tables(), self.turns, self.priority_of(span.key)
-        assert turns is not None
-        tables.blocked.add(span)
-        self._index_blocked_by_priority(tables, span)
-        own = self.group_limits
-        new: dict[int, MessageGroup] = {}  # While consumers keep up, most are new, and can join the line together.
-        for key, number in enumerate(numbers, span.key):
-            if turns.limit and number not in tables.groups and (own is None or not own.is_held(number)):
-                new[number] = tables.groups.add_messages(number, key, 1)
-                continue
-            if new:
-                turns.schedule_new_groups(new, priority)
-                new = {}
-            self.update_group_schedule(number, tables.groups.add_messages(number, key, 1))
-        if new:
-            turns.schedule_new_groups(new, priority)
-
     # --- blocked ---
-    def update_group_schedule(self, number: int, group: MessageGroup) -> None:
-        """Add a group to the round-robin order or remove it, after its messages or its limit changed."""
-        turns = self.turns
-        assert turns is not None
-        own = self.group_limits
-        free = turns.limit - group.slots if own is None else own.count_free_slots(number, group)
-        if free > 0 and group.blocked:
-            turns.schedule_group(number, group, self.max_priority and self.priority_of(group.key_at(group.slots)), free)
-            return
-        if group.ticket:
-            turns.remove(group)
-        if group.keys and not group.slots and not turns.limit:
-            self._unblock_first(self.ensure_attribute_tables(), group)
 
-    def requeued_between(self, key: int, end: int) -> list[MessageRange]:
-        """Return the messages in [key, end) that are in a list `returned`."""
-        found = []
-        while key < end:
-            key, span = self.requeued_range_or_gap_at(key, end)
-            if span is not None:
-                found.append(span)
-        return found
-
-    def return_slots(self, key: int, end: int) -> None:
-        """Block the ready messages in [key, end) whose groups are paused or have a rate, so that they await a turn."""
-        own, tables = self.group_limits, self.marked
-        if own is None or tables is None:
-            return
-        for number, start, count in tables.ranges_with_group(key, end):
-            for span in self.requeued_between(start, start + count) if own.holds_redeliveries(number) else ():
-                self.level_of(span.key).returned.remove(span)
-                tables.blocked.add(span)
-                self._index_blocked_by_priority(tables, span)
-                tables.groups[number].return_slots(span.key, span.count)
-                self.update_group_schedule(number, tables.groups[number])
-
-    def retake_slots(self, span: MessageRange) -> None:
-        """Undo `return_slots` for a range, if it is blocked."""
-        tables = self.marked
-        if tables is None or tables.blocked.at(span.key) is None:
-            return
-        self._unblock(tables, span)
-        self.level_of(span.key).returned.add(span)
-        for number, start, count in tables.ranges_with_group(span.key, span.end):
-            tables.groups[number].retake_slots(start, count)
-        if self.turns is not None:
-            for number, _, _ in tables.ranges_with_group(span.key, span.end):
-                self.update_group_schedule(number, tables.groups[number])
-
-    def unblock_and_rotate_groups(self, numbers: Sequence[int], span: MessageRange) -> None:
-        """Unblock `span` for delivery, and move the groups in `numbers` to the back of the round-robin order.
-
-        `span` has either one message from each group, or any number of messages from a single group.
-        """
-        tables, each = self.ensure_attribute_tables(), span.count // len(numbers)
-        assert self.turns is not None
-        groups = [tables.groups[number] for number in numbers]
-        self._unblock(tables, span)
-        self.turns.remove(*groups)
-        for number, group in zip(numbers, groups, strict=True):
-            group.take_slots(each)
-            if group.blocked:
-                self.update_group_schedule(number, group)
-
-    def is_within_group_unacked_limit(self, key: int) -> bool:
-        """Return whether a blocked message's group is below its limit of unacked messages."""
-        if self.turns is None or self.marked is None:
-            return False
-        group = self.marked.groups[self.attributes_of(key).group]
-        return group.deliverable > 0 and key <= group.key_at(group.slots + group.deliverable - 1)
-
-    def _unblock_first(self, tables: MessageAttributeTables, group: MessageGroup) -> None:
-        first = group.key_at(0)
-        if (
-            span := tables.blocked.range_or_gap_at(first, first + 1)[1]
-        ) is not None:  # Otherwise it is about to leave too.
-            self._unblock(tables, span)
-            (self.level_of(first) if self.max_priority else self.levels[0]).returned.add(span)
-            group.slots = 1
-
-    def _index_blocked_by_priority(self, tables: MessageAttributeTables, span: MessageRange) -> None:
+    def block(self, tables: MessageAttributeTables, span: MessageRange) -> None:
+        tables.blocked.add(span)
         if self.max_priority:
-            priority = self.priority_of(span.key)
-            self.level(priority)
-            if priority not in tables.blocked_by_priority:
-                tables.blocked_by_priority[priority] = RangeSet(Paged())
-            tables.blocked_by_priority[priority].add(span)
+            self.index_blocked_by_priority(tables, span)
 
-    def _unblock(self, tables: MessageAttributeTables, span: MessageRange) -> None:
+    def index_blocked_by_priority(self, tables: MessageAttributeTables, span: MessageRange) -> None:
+        priority = self.priority_of(span.key)
+        self.level(priority)
+        if priority not in tables.blocked_by_priority:
+            tables.blocked_by_priority[priority] = RangeSet(Paged())
+        tables.blocked_by_priority[priority].add(span)
+
+    def unblock(self, tables: MessageAttributeTables, span: MessageRange) -> None:
         tables.blocked.remove(span)
         if self.max_priority:
             tables.blocked_by_priority[self.priority_of(span.key)].remove(span)
@@ -472,15 +351,9 @@ class QueueMessages(Paged):
 
     # --- parked ---
     def park(self, span: MessageRange, reason: str) -> None:
-        """Add messages to the pending dead letters, remove them from their groups, and free their unique keys.
-
-        The caller has already taken them out of their previous list.
-        """
+        """Add messages that are in no list to the pending dead letters. Only `removal.park` calls this."""
         self.parked.add(ParkedRange(span, reason))
         self.parked_bytes += self.body_bytes(span.key, span.count, span.size_bytes)
-        self.leave_groups(span.key, span.count)
-        if self.unique is not None:
-            self.unique.of_messages.remove(span.key, span.end, keeps_rows=True)
 
     def take_parked(self, key: int, messages: int) -> None:
         """Remove the first messages of a parked range from the parked list."""
@@ -492,8 +365,9 @@ class QueueMessages(Paged):
         """Set whether leased messages are left out of `usage`, including those that are leased now."""
         self.excludes_leased = excludes
         self.excluded = self.excluded_bytes = 0
-        for span in self.leased if excludes else ():
-            self._adjust_excluded_usage(span, 1)
+        if excludes:
+            for span in self.leased:
+                self._adjust_excluded_usage(span, 1)
 
     def _adjust_excluded_usage(self, span: MessageRange, sign: int) -> None:
         self.excluded += sign * span.count
@@ -542,42 +416,18 @@ class QueueMessages(Paged):
                 spans.remove(span)
                 return
         if tables is not None and tables.blocked.messages and tables.blocked.at(span.key) is not None:
-            self._unblock(tables, span)
+            self.unblock(tables, span)
         elif tables is not None and tables.schedule.messages and tables.schedule.at(span.key) is not None:
             tables.schedule.remove(span.key, span.end)
         else:
             level.fresh.remove(span.key, span.count)
 
     def account_for_removed(self, key: int, messages: int, size_bytes: int) -> None:
-        """Update byte counts and indexes for removed messages. Prefer `removal.remove`, which also updates counters."""
+        """Forget the sizes and ids of removed messages. Prefer `removal.remove`, which does everything else too."""
         self.add_bytes(
             -(self.own_sizes.remove_messages(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes)
         )
         self.moves.forget(key, messages)
-        if self.errors is not None:
-            self.errors.forget(key, key + messages)
-        if self.unique is not None:
-            self.unique.of_messages.remove(key, key + messages)
-        if self.marked is not None:
-            if self.marked.marks.messages:
-                self.leave_groups(key, messages)
-            self.marked.forget(key, key + messages)
-            if self.marked.header_sizes.messages:
-                self.shared.bytes -= self.marked.header_bytes(key, key + messages)
-                self.marked.header_sizes.remove(key, key + messages)
-
-    def leave_groups(self, key: int, messages: int) -> None:
-        """Remove messages from their groups, and make the next message of each group ready."""
-        tables = self.marked
-        if tables is None or not tables.groups:
-            return
-        for number, start, count in tables.ranges_with_group(key, key + messages):
-            if (group := tables.groups.remove_messages(number, start, count)) is None:
-                continue
-            if self.turns is not None and (group.keys or group.ticket or self.group_limits is not None):
-                self.update_group_schedule(number, group)
-            elif group.keys and not group.slots:
-                self._unblock_first(tables, group)
 
     def clear(self, *, keeps_leased: bool) -> int:
         """Remove all messages, or all that are not leased, and return how many."""
@@ -597,31 +447,9 @@ class QueueMessages(Paged):
         self.parked.clear()
         self.parked_bytes = 0
         if self.marked is not None:
-            self.shared.bytes -= self.count_header_bytes()
-            self.marked.keep_only(self.leased)
-            self.shared.bytes += self.count_header_bytes()
-            self.rebuild_groups()
-        if self.turns is not None:
-            self.turns.clear()
-        if self.group_limits is not None:
-            self.group_limits.held = HeldGroups()
-        if self.unique is not None:
-            self.unique.of_messages.keep_only((span.key, span.end) for span in self.leased)
+            self.marked.blocked.clear()
+            self.marked.schedule.keep_only(())
         self.own_sizes.keep_only(self.mixed_size_ranges())
         self.add_bytes(sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased) - self.bytes)
         self.moves.keep_only((span.key, span.count) for span in self.leased)
-        if self.errors is not None:
-            self.errors.keep_only((span.key, span.end) for span in self.leased)
         return before - self.total
-
-    def rebuild_groups(self) -> None:
-        """Rebuild the index of message groups. It excludes scheduled messages and waiting dead letters."""
-        tables = self.ensure_attribute_tables()
-        tables.groups, tables.blocked_by_priority = Groups(), {}
-        for span in tables.blocked if self.max_priority else ():
-            self._index_blocked_by_priority(tables, span)
-        if self.orders_groups and tables.marks.messages:
-            tables.groups.load(tables.unscheduled_ranges_with_group(), tables.blocked.extents())
-            for key, messages in self.parked.spans.extents() if tables.groups else ():
-                for grouped in tables.ranges_with_group(key, key + messages):
-                    tables.groups.remove_messages(*grouped)

@@ -388,3 +388,12 @@ class RangeSet:
             reader.record_source_page(chunk, number)
             self._open_chunk(len(self._chunks), chunk.keys[0], chunk)
             self.messages += sum(chunk.counts)
+
+
+def range_or_gap_in(lists: Iterable[RangeSet], key: int, end: int) -> tuple[int, MessageRange | None]:
+    """Like `RangeSet.range_or_gap_at`, for several disjoint lists."""
+    for spans in lists:
+        end, span = spans.range_or_gap_at(key, end)
+        if span is not None:
+            return end, span
+    return end, None

@@ -1,5 +1,6 @@
 """The unique keys that are taken in a queue: by its messages, or for a time after their publish (F-19, ADR-0049)."""
 
+from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
@@ -7,6 +8,7 @@ from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Expand
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.structures.digest_table import DigestTable
+from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.versions import Stored
 
 _SLOTS: Final = 1 << 20  # Each millisecond has this many row numbers in `recent`. A row takes the first free one.
@@ -48,6 +50,11 @@ class UniqueKeys:
             return True
         number = self.recent.find(digest) if options.unique_for_ms else None
         return number is not None and number >= self._first_live(options.unique_for_ms, timer_ms)
+
+    def free(self, spans: Iterable[MessageRange]) -> None:
+        """Free the keys of messages that stay in the queue."""
+        for span in spans:
+            self.of_messages.remove(span.key, span.end, keeps_rows=True)
 
     def _first_live(self, for_ms: int, timer_ms: int) -> int:
         """Return the number from which the rows of `recent` have not expired."""

@@ -1,0 +1,176 @@
+"""Read-only queries for leasing, delivering and acking messages."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.commands import Caller, PositionRange
+from sybline.state_machine.queues import options, peeking
+from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
+from sybline.state_machine.queues.leases import renewal, subscriptions
+from sybline.state_machine.queues.structures.moves import COPY
+from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
+from sybline.state_machine.replies import AckFailure, Delivery, Reason
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import QueueKey
+from sybline.util.ranges import join_ranges, subranges_in_set, subranges_not_in_set
+
+
+class DeliveryReads:
+    """These queries are mixed into `StateMachine`; see `state.py`."""
+
+    _state: State
+
+    def has_leasable_messages(
+        self, queue: QueueKey, consumer: bytes, now_ms: int | None = None, *, is_repeated: bool = False
+    ) -> bool | None:
+        """Return whether a lease command could lease or renew anything (Q-8), or None if the queue is unknown.
+
+        `now_ms` is this member's estimate of log time. Without it, messages that the consumer has just nacked and may
+        not get again yet (N-6) also count as leasable. For `is_repeated`, see `LeaseMessages`.
+        """
+        found = self._state.queues.get(queue)
+        if found is None:
+            return None
+        holding = found.holdings.get(consumer)
+        can_renew = is_repeated or self._state.version < versions.FETCH_RETURNS_NEW
+        renews = can_renew and holding is not None and holding.messages > 0
+        at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
+        if throttle is not None and not throttle.allowed_deliveries(found.options, found.leased.messages, at_ms):
+            return renews or subscriptions.must_log_fetch(found, at_ms)
+        if renews or found.fresh.messages > 0 or (found.turns is not None and found.turns.deliverable):
+            return True
+        if subscriptions.must_log_fetch(found, at_ms):
+            return True
+        if now_ms is None or not found.ready:
+            return found.ready > 0
+        return not all(span.is_withheld_from(consumer, now_ms) for span in found.ready_in_order())
+
+    def ready_messages(self, queue: QueueKey) -> int | None:
+        """Return how many messages are deliverable, ignoring pause, rate limit and `max_unacked`.
+
+        Return None if the queue is unknown.
+        """
+        found = self._state.queues.get(queue)
+        return None if found is None else found.ready if found.turns is None else found.deliverable
+
+    def lease_scheduling_info(self, queue: QueueKey) -> LeaseSupply | None:
+        """Return the inputs for sharing a queue's deliveries among members, or None if the queue is unknown."""
+        found = self._state.queues.get(queue)
+        if found is None:
+            return None
+        ready = found.ready if found.turns is None else found.deliverable
+        return LeaseSupply(ready, found.read_only_counters.delivered, found.announced, found.throttle is not None)
+
+    def allowed_deliveries(self, queue: QueueKey, now_ms: int) -> DeliveryAllowance:
+        """Return what the flow control of an existing queue allows at this log time."""
+        found = self._state.queues[queue]
+        if (throttle := found.throttle) is None:
+            return DeliveryAllowance(limits.QUEUE_NUMBER_MAX, 0)
+        if (rate := found.options.rate) is not None and (wait_ms := throttle.next_batch_ms(rate) - now_ms) > 0:
+            return DeliveryAllowance(0, wait_ms)
+        return DeliveryAllowance(throttle.allowed_deliveries(found.options, found.leased.messages, now_ms), 0)
+
+    def consumer_timeout_ms(self, queue: QueueKey) -> int:
+        """Return a queue's consumer timeout, or 0 if it has none or is unknown (L-11)."""
+        found = self._state.queues.get(queue)
+        return 0 if found is None else options.consumer_timeout_ms(found, found.policies)
+
+    def lease_timeout_ms(self, queue: QueueKey) -> int:
+        """Like `consumer_timeout_ms`, for consumers other than those of AMQP, which have had it for longer."""
+        return self.consumer_timeout_ms(queue) if self._state.version >= versions.CONSUMER_TIMEOUTS else 0
+
+    def fetch_lease_ms(self, queue: QueueKey, setting_ms: int) -> int:
+        """Return how long a fetch leases a message: `queues.lease_s`, or a shorter consumer timeout."""
+        return min(setting_ms, self.lease_timeout_ms(queue) or setting_ms)
+
+    def has_endless_leases(self, consumer: bytes) -> bool:
+        """Return whether a renewal that names no timeout extends a consumer's leases without a limit (L-5)."""
+        session = self._state.sessions.get(consumer)
+        return session is not None and renewal.has_endless_leases(self._state, session)
+
+    def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
+        """Yield each consumer of a broker process that has unacked messages, with its number of message ranges."""
+        for session, _, holding in renewal.lease_records_of_process(self._state, process):
+            if session.tokens:
+                yield Caller(session.user, session.consumer), len(holding.deadlines)
+
+    def body_position(self, queue: QueueKey, message_id: int) -> int | None:
+        """Return the log position of a message's body.
+
+        Return None if the id belongs to an extra dead-letter copy that has left the queue (D-10).
+        """
+        if message_id < COPY:
+            return message_id
+        found = self._state.queues.get(queue)
+        key = -1 if found is None else found.moves.key_of(message_id)
+        return found.moves.body_position(key) if found is not None and 0 <= key < COPY else None
+
+    def with_dead_letter_info(
+        self, queue: QueueKey, deliveries: Sequence[Delivery]
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
+        """Return the deliveries, and their dead-letter metadata keyed by each delivery's first message id.
+
+        A delivery is a range of messages. It is split wherever the metadata changes.
+        """
+        found = self._state.queues.get(queue)
+        if found is None or not found.read_only_counters.moved_in or not len(found.moves):
+            return deliveries, {}
+        cut: list[Delivery] = []
+        reasons: dict[int, DeadLetterInfo] = {}
+        for delivery in deliveries:
+            positions = range(delivery.position, delivery.position + delivery.count)
+            for dead_letter_info, group in groupby(positions, found.moves.dead_letter_info_of):
+                first, *others = group
+                cut.append(structs.replace(delivery, position=first, count=1 + len(others)))
+                if dead_letter_info is not None:
+                    reasons[first] = dead_letter_info
+        return cut, reasons
+
+    def has_unacked(self, queue: QueueKey, consumer: bytes) -> bool:
+        """Return whether a consumer leases messages of a queue; False also for an unknown queue."""
+        found = self._state.queues.get(queue)
+        return found is not None and consumer in found.holdings and found.holdings[consumer].messages > 0
+
+    def existing_message_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
+        """Return those of the given message ids that are in a queue."""
+        found = self._state.queues.get(queue)
+        return (
+            [found.moves.message_id_of(each.key) for each in peeking.messages_at(found, positions)]
+            if found is not None
+            else []
+        )
+
+    def without_deleted(self, queue: QueueKey, failed: Sequence[AckFailure]) -> list[AckFailure]:
+        """Return the failures of an ack, nack or reject, except for messages that were deleted meanwhile (N-9)."""
+        found = self._state.queues.get(queue)
+        deleted = join_ranges(found.deleted) if found is not None and failed else ()
+        return [
+            AckFailure(start, end - start, each.reason)
+            for each in failed
+            for start, end in subranges_not_in_set(
+                deleted if each.reason is Reason.MESSAGE_NOT_FOUND else (), each.position, each.position + each.count
+            )
+        ]
+
+    def deleted_among(self, queue: QueueKey, ranges: Sequence[PositionRange]) -> list[PositionRange]:
+        """Return those of a consumer's messages that were deleted while it had them (N-9)."""
+        found = self._state.queues.get(queue)
+        if found is None or not found.deleted:
+            return []
+        deleted = join_ranges(found.deleted)
+        parts = [
+            PositionRange(start, end - start)
+            for each in ranges
+            for start, end in subranges_in_set(deleted, each.position, each.position + each.count)
+        ]
+        # A remembered range may span messages that are still there.
+        present = join_ranges((id_, id_ + 1) for id_ in self.existing_message_ids(queue, parts))
+        return [
+            PositionRange(start, end - start)
+            for each in parts
+            for start, end in subranges_not_in_set(present, each.position, each.position + each.count)
+        ]
