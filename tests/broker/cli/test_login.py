@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.connection import UsageError, load_access
+from sybline.cli.arguments import UsageError
+from sybline.cli.connection import load_access
 from sybline.cli.main import build_parser, main
 from sybline.client.access import Access
 from tests.support.api_server import Api, serving_api

@@ -32,6 +32,10 @@ _SECRET_IN_WORD: Final = re.compile(
 )
 
 
+class UsageError(Exception):
+    """An argument is missing or invalid, such as the password or a file. The text says what to pass."""
+
+
 def redact_secrets(message: str, words: Sequence[str]) -> str:
     """Mask secrets from the command line `words` in a usage error. No option takes one, but users try it."""
     secrets = [word for before, word in pairwise(words) if _SECRET_OPTION.fullmatch(before) and word[:2] != "--"]

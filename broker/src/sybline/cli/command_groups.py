@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from sybline.cli.arguments import add_command
-from sybline.cli.connection import add_vhost_argument
+from sybline.cli.connection_flags import add_vhost_argument
 from sybline.cli.runner import Preview, Work, add_confirmation, configure_admin_command
 
 AddArguments: TypeAlias = Callable[[Any], object]  # Takes a parser, or a group of its arguments.

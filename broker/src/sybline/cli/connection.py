@@ -7,31 +7,27 @@ uses a saved login.
 
 import argparse
 import contextlib
-import getpass
 import os
 import re
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from sybline.addresses import CLIENT_PORT, host_for_local_clients, join_address, parse_member_address
-from sybline.cli.arguments import require_utf8
-from sybline.cli.profiles import (
-    DEFAULT_PROFILE,
-    PROFILE_VARIABLE,
-    Profile,
-    list_profiles,
-    parse_profile_name,
-    read_profile,
-)
+from sybline.addresses import host_for_local_clients, join_address
+from sybline.cli import profiles
+from sybline.cli.arguments import UsageError
+from sybline.cli.connection_flags import DEFAULT_SERVER, DEFAULT_USER
+from sybline.cli.credentials import TOKEN_VARIABLE, load_token, read_secret
+from sybline.cli.profiles import DEFAULT_PROFILE, PROFILE_VARIABLE, Profile, read_profile
+from sybline.cli.prompts import ask_password
 from sybline.client import environment as variables
-from sybline.client.access import Access, Certificates, check_token_path, load_certificates, reject_bearer_prefix
-from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
+from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.environment import PASSWORD_VARIABLE
 from sybline.client.url import Url
 from sybline.identities import is_jwt
-from sybline.util.text import trim, trim_path
+from sybline.util.text import trim
 
 if TYPE_CHECKING:  # installed only with sybline[broker]
     from sybline.config import Settings
@@ -113,102 +109,6 @@ def _read_password(admin: "AdminSection") -> str:
     return admin.password.get_secret_value()
 
 
-# --- arguments and credentials ---
-
-TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name, not a secret
-_DEFAULT_SERVER: Final = f"localhost:{CLIENT_PORT}"
-_DEFAULT_USER: Final = "sybline"
-
-
-class UsageError(Exception):
-    """An argument is missing or invalid, such as the password or a file. The text says what to pass."""
-
-
-def add_connection_arguments(
-    parser: argparse.ArgumentParser, *, has_several_servers: bool = False, is_login: bool = False
-) -> None:
-    """Add the connection arguments.
-
-    `has_several_servers` makes --server repeatable. `is_login` is for `sybline login`, which accepts no existing
-    session.
-    """
-    group = parser.add_argument_group(
-        "connection",
-        description="Without --server, a command that runs in a member's container or environment connects to that\n"
-        "member and takes its defaults from the member's settings. Elsewhere it uses $SYBLINE_URL and\n"
-        "the CAs in $SYB_CA, or else the login that `sybline login` saved.",
-    )
-    group.add_argument(
-        "--server",
-        type=_parse_server,
-        action="append" if has_several_servers else "store",
-        metavar="HOST[:PORT]",
-        help=f"address of any member{'; repeatable' if has_several_servers else ''} (default: {_DEFAULT_SERVER})",
-    )
-    group.add_argument("--user", metavar="NAME", help=f"user name (default: ${USER_VARIABLE}, or {_DEFAULT_USER})")
-    group.add_argument(
-        "--password-file",
-        type=trim_path,
-        metavar="FILE",
-        help=f"file with the password (default: ${PASSWORD_VARIABLE}, or a prompt)",
-    )
-    kinds = (
-        "a JWT"
-        if is_login
-        else f"a JWT or a session token (default: ${variables.TOKEN_FILE_VARIABLE}, or ${TOKEN_VARIABLE})"
-    )
-    group.add_argument(
-        "--token-file", type=trim_path, metavar="FILE", help=f"in place of a password, file with {kinds}"
-    )
-    group.add_argument("--by-cert", action="store_true", help="in place of a password, log in with --cert")
-    _add_certificate_options(group)
-    add_profile_argument(group)
-
-
-def add_server_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the connection arguments without credentials. --server is repeatable."""
-    group = parser.add_argument_group("connection")
-    group.add_argument(
-        "--server",
-        type=_parse_server,
-        action="append",
-        metavar="HOST[:PORT]",
-        help=f"address of a member or a load balancer; repeatable (default: {_DEFAULT_SERVER})",
-    )
-    _add_certificate_options(group)
-    add_profile_argument(group)
-
-
-def add_vhost_argument(parser: Any, *, default: str = "the cluster's default one") -> None:
-    """Add --vhost. Commands that lack this option are cluster-wide, and ignore a virtual host in the environment."""
-    parser.add_argument(
-        "--vhost",
-        dest="in_vhost",
-        metavar="NAME",
-        help=f"virtual host (default: the path of ${variables.URL_VARIABLE}, ${variables.VHOST_VARIABLE}, that of the "
-        f"saved login, or {default})",
-    )
-
-
-def add_profile_argument(group: Any) -> None:
-    """Add --profile."""
-    group.add_argument(
-        "--profile",
-        type=parse_profile_name,
-        metavar="NAME",
-        help=f"saved login to use (default: ${PROFILE_VARIABLE}, or {DEFAULT_PROFILE})",
-    )
-
-
-def _add_certificate_options(group: Any) -> None:
-    for name, text in (
-        ("ca", "PEM file with the CA certificates to trust; enables TLS"),
-        ("cert", "PEM file with a client certificate, for mutual TLS"),
-        ("key", "PEM file with the private key of --cert"),
-    ):
-        group.add_argument(f"--{name}", type=trim_path, metavar="FILE", help=text)
-
-
 def load_access(arguments: argparse.Namespace) -> Access:
     """Return addresses and credentials from the arguments, the environment, the local member or a saved login.
 
@@ -239,9 +139,7 @@ def _load_servers_and_credentials(
     servers = _choose_servers(arguments, own, profile, url)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
     user = arguments.user or (profile.user if profile else _default_user(url))
-    if (
-        access := _load_passwordless_access(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
-    ) is not None:
+    if access := _load_passwordless_access(arguments, Access(servers, user, "", tls=tls, uses_proxy=True)):
         return access
     password = _load_password(arguments, user, url)
     if not password and own and own.password and arguments.user in (None, own.user):
@@ -281,14 +179,14 @@ def load_access_for_login_command(arguments: argparse.Namespace) -> Access:
     if before is not None:
         arguments.user = arguments.user or before.user
         _use_profile_certificates(arguments, before)
-    user = arguments.user or _DEFAULT_USER
+    user = arguments.user or DEFAULT_USER
     servers, tls = _choose_servers(arguments, None, before), _load_tls(arguments, None)
     if arguments.token_file or arguments.by_cert:
         access = _load_passwordless_access(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
         if access is None or access.token:
             raise UsageError(f"{arguments.token_file}: not a JWT")
     else:
-        password = _read_secret(arguments.password_file, PASSWORD_VARIABLE) or _prompt_for_password(user, None, "")
+        password = read_secret(arguments.password_file, PASSWORD_VARIABLE) or _prompt_for_password(user, None, "")
         access = _access_from_password(servers, user, password, tls)
     return _with_vhost(access, arguments, before, None)
 
@@ -329,12 +227,15 @@ def _find_connection_defaults(
     if name := arguments.profile or _profile_name_from_environment():
         profile = read_profile(name, os.environ)
         if profile is None:
-            known = ", ".join(list_profiles(os.environ)) or "none"
+            known = ", ".join(profiles.list_profiles(os.environ)) or "none"
             raise UsageError(f"there is no saved login {name}: run `sybline login --profile {name}`; profiles: {known}")
     elif not arguments.server:
         # Variables alone do not override a URL: the image sets one, and Kubernetes adds some for a Service "sybline".
         has_member_file = "SYBLINE_CONFIG" in os.environ or OPERATOR_CONFIG.exists()
-        url = None if has_member_file else _read_url()
+        try:
+            url = None if has_member_file else variables.read_url()
+        except ValueError as error:
+            raise UsageError(str(error)) from error
         if url is None:
             own, problem = find_local_member(os.environ)
         profile = None if own or problem or url else read_profile(DEFAULT_PROFILE, os.environ)
@@ -343,22 +244,15 @@ def _find_connection_defaults(
     return own, problem, profile, url
 
 
-def _read_url() -> Url | None:
-    try:
-        return variables.read_url()
-    except ValueError as error:
-        raise UsageError(str(error)) from error
-
-
 def _default_user(url: Url | None) -> str:
-    return (url.username if url else "") or variables.read_user() or _DEFAULT_USER
+    return (url.username if url else "") or variables.read_user() or DEFAULT_USER
 
 
 def _load_password(arguments: argparse.Namespace, user: str, url: Url | None) -> str:
     """Return the password from --password-file, else from the URL if its user matches, else from the environment."""
     if arguments.password_file is None and url and url.password and user == _default_user(url):
         return url.password
-    return _read_secret(arguments.password_file, PASSWORD_VARIABLE)
+    return read_secret(arguments.password_file, PASSWORD_VARIABLE)
 
 
 def select_profile_name(arguments: argparse.Namespace) -> str:
@@ -373,7 +267,7 @@ def select_profile_name(arguments: argparse.Namespace) -> str:
 def _profile_name_from_environment() -> str:
     name = os.environ.get(PROFILE_VARIABLE, "")
     try:
-        return name and parse_profile_name(name)
+        return name and profiles.parse_profile_name(name)
     except argparse.ArgumentTypeError as error:
         raise UsageError(f"{PROFILE_VARIABLE}: {error}") from error
 
@@ -386,7 +280,7 @@ def _choose_servers(
         return tuple(given) if isinstance(given, list) else (given,)
     if url:
         return url.addresses
-    return profile.servers if profile else (own.server if own else _DEFAULT_SERVER,)
+    return profile.servers if profile else (own.server if own else DEFAULT_SERVER,)
 
 
 def _access_from_profile(profile: Profile, servers: tuple[str, ...], tls: Certificates | None) -> Access:
@@ -399,59 +293,6 @@ def _access_from_profile(profile: Profile, servers: tuple[str, ...], tls: Certif
 
 def _access_from_password(servers: tuple[str, ...], user: str, password: str, tls: Certificates | None) -> Access:
     return Access(servers, user, trim(password), "", tls, untrimmed_password=password, uses_proxy=True)
-
-
-def _parse_server(text: str) -> str:
-    try:
-        return parse_member_address(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from error
-
-
-def load_secret(path: Path) -> str:
-    """Return the password in a file, without white space around it.
-
-    Raises:
-        UsageError: the file cannot be read, or is empty.
-    """
-    return trim(_read_secret(path, ""))
-
-
-def load_token(path: Path | None) -> str:
-    """Return the token from `path` if given, otherwise from SYB_TOKEN, or "" if that is not set.
-
-    Raises:
-        UsageError: the file cannot be read, or holds more than a token.
-    """
-    try:
-        if path is not None:
-            check_token_path(path)
-        token = trim(_read_secret(path, TOKEN_VARIABLE))
-        reject_bearer_prefix(token, path or TOKEN_VARIABLE)
-    except ValueError as error:
-        raise UsageError(str(error)) from error
-    if path is None and os.path.isfile(token):  # noqa: PTH113 - `Path` raises an error for a name as long as a JWT
-        raise UsageError(f"{TOKEN_VARIABLE} holds the path of a file: set {variables.TOKEN_FILE_VARIABLE} instead")
-    return token
-
-
-def _read_secret(path: Path | None, variable: str) -> str:
-    """Return the secret in a file or an environment variable, or an empty string if the variable is not set.
-
-    Raises:
-        UsageError: the file is unreadable or empty, or the secret is not UTF-8.
-    """
-    from sybline.tls.files import TlsFileError, read_file
-
-    try:
-        secret = require_utf8(os.environ.get(variable, "")) if path is None else read_file(path).decode()
-    except TlsFileError as error:
-        raise UsageError(str(error)) from error
-    except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
-        raise UsageError(f"{path or variable}: not UTF-8 text") from error
-    if path is not None and not trim(secret):
-        raise UsageError(f"{path}: the file is empty")
-    return secret.removesuffix("\n").removesuffix("\r") if trim(secret) else ""
 
 
 def _use_profile_certificates(arguments: argparse.Namespace, profile: Profile) -> None:
@@ -513,27 +354,3 @@ def _prompt_for_password(user: str, own: LocalMember | None, problem: str) -> st
             text += "; or log in first, with `sybline login`"
         raise UsageError(text)
     return ask_password(f"password of {user}: ")
-
-
-def ask_new_password(name: str) -> str:
-    """Prompt twice for a new password, or raise UsageError."""
-    if not sys.stdin or not sys.stdin.isatty():
-        raise UsageError(f"no new password for {name}: give --new-password-file")
-    new = ask_password(f"new password of {name}: ")
-    if ask_password("repeat the password: ") != new:
-        raise UsageError("the passwords do not match; nothing was done")
-    return new
-
-
-def ask_password(prompt: str) -> str:
-    """Prompt for a password at the terminal, without echo.
-
-    Raises:
-        UsageError: the input ended, or the password is not UTF-8.
-    """
-    try:
-        return require_utf8(getpass.getpass(prompt))
-    except (UnicodeDecodeError, argparse.ArgumentTypeError) as error:
-        raise UsageError("the password is not UTF-8 text") from error
-    except EOFError as error:
-        raise UsageError("no password was entered") from error

@@ -10,10 +10,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sybline.cli.arguments import add_command, seconds
-from sybline.cli.connection import UsageError, add_connection_arguments, load_access
+from sybline.cli.arguments import UsageError, add_command, seconds
+from sybline.cli.connection import load_access
+from sybline.cli.connection_flags import add_connection_arguments
 from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_interruption, show_result
 from sybline.cli.profiles import ProfileError
+from sybline.cli.prompts import is_confirmed
 from sybline.client.access import Access
 from sybline.util.text import escape_controls
 
@@ -163,7 +165,7 @@ def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
     work, preview = arguments.load()
     if arguments.confirm and not arguments.yes:
         shown = "" if preview is None else run_until_stopped(_run_with_client(arguments, access, preview))
-        if shown is not None and not _is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
+        if shown is not None and not is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
             print("nothing was done", file=sys.stderr)
             return 1
     return run_until_stopped(
@@ -171,15 +173,6 @@ def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
             arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments))
         )
     )
-
-
-def _is_confirmed(question: str) -> bool:
-    if not sys.stdin or not sys.stdin.isatty():
-        raise UsageError(f"{question} There is no terminal to prompt on; confirm with --yes")
-    try:
-        return input(f"{escape_controls(question, is_multiline=True)} [y/N] ").strip().lower() in ("y", "yes")
-    except EOFError:
-        return False
 
 
 async def _run_with_client(

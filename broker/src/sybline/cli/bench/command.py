@@ -5,9 +5,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
-from sybline.cli.arguments import add_command, add_group, choice_kwargs, integer_parser, seconds
+from sybline.cli.arguments import UsageError, add_command, add_group, choice_kwargs, integer_parser, seconds
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
-from sybline.cli.connection import UsageError, add_connection_arguments, add_vhost_argument
+from sybline.cli.connection_flags import add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import run_client
 from sybline.client.access import Access
 

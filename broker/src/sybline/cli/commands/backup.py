@@ -14,7 +14,7 @@ from sybline.cli.arguments import (
     parse_text,
     seconds,
 )
-from sybline.cli.connection import add_connection_arguments
+from sybline.cli.connection_flags import add_connection_arguments
 from sybline.cli.output import add_output_arguments
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import trim_path

@@ -23,8 +23,8 @@ from sybline.backup.retention import Pruning
 from sybline.backup.retries import RetryingStore
 from sybline.backup.store import BackupError
 from sybline.backup.verify import NotVerifiable, Verifier
-from sybline.cli.arguments import load_settings_or_raise
-from sybline.cli.connection import UsageError, load_access
+from sybline.cli.arguments import UsageError, load_settings_or_raise
+from sybline.cli.connection import load_access
 from sybline.cli.output import CommandResult, format_bytes, format_result, format_table
 from sybline.cli.profiles import ProfileError
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS

@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import split_address
-from sybline.cli.arguments import add_command
-from sybline.cli.connection import UsageError, add_server_arguments, load_secret, load_servers
+from sybline.cli.arguments import UsageError, add_command
+from sybline.cli.connection import load_servers
+from sybline.cli.connection_flags import add_server_arguments
+from sybline.cli.credentials import load_secret
 from sybline.cli.runner import run_client, silence_grpc
 from sybline.client.access import Access, load_certificates
 from sybline.identities import RESERVED_PARAMETERS

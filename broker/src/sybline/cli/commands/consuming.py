@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from sybline import limits
-from sybline.cli.connection import UsageError
+from sybline.cli.arguments import UsageError
 from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, MemberClient, connected
 from sybline.cli.output import as_dict
 from sybline.cli.signals import run_shielded

@@ -6,8 +6,7 @@ from collections.abc import Iterable
 from textwrap import indent
 from typing import Any, Final
 
-from sybline.cli.arguments import print_diagnostics
-from sybline.cli.connection import UsageError
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
 from sybline.definitions.batches import extra_timeout_s

@@ -5,8 +5,7 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from sybline.cli.arguments import add_group
-from sybline.cli.connection import UsageError
+from sybline.cli.arguments import UsageError, add_group
 from sybline.cli.runner import add_confirmation, add_lazy_admin_command
 from sybline.util.text import trim, trim_path
 

@@ -5,10 +5,9 @@ from argparse import ArgumentTypeError, Namespace
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import choice_kwargs, require_utf8
+from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, mutually_exclusive, repeatable
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_table, without_empty_columns
 from sybline.client.listing import list_all

@@ -2,8 +2,7 @@
 
 from argparse import Namespace
 
-from sybline.cli.arguments import print_diagnostics
-from sybline.cli.connection import UsageError
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
 from sybline.client.listing import list_all

@@ -3,9 +3,10 @@
 from argparse import ArgumentTypeError, Namespace
 from typing import Any, Final
 
+from sybline.cli.arguments import UsageError
 from sybline.cli.command_groups import argument, repeatable
 from sybline.cli.commands.roles import format_regex_permissions
-from sybline.cli.connection import UsageError, load_token
+from sybline.cli.credentials import load_token
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration
 from sybline.identities import CERTIFICATES, KUBERNETES, is_jwt, service_account_subject

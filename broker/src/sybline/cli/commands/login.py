@@ -4,15 +4,9 @@ import argparse
 import os
 from typing import Any, Final
 
-from sybline.cli.arguments import add_command
-from sybline.cli.connection import (
-    UsageError,
-    add_profile_argument,
-    add_vhost_argument,
-    load_access_for_login_command,
-    load_saved_login,
-    select_profile_name,
-)
+from sybline.cli.arguments import UsageError, add_command
+from sybline.cli.connection import load_access_for_login_command, load_saved_login, select_profile_name
+from sybline.cli.connection_flags import add_profile_argument, add_vhost_argument
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access

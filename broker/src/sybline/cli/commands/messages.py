@@ -16,7 +16,7 @@ from sybline.cli.arguments import (
     warn_of_missing_unit,
 )
 from sybline.cli.commands.stream_flags import position_flag_kwargs
-from sybline.cli.connection import add_vhost_argument
+from sybline.cli.connection_flags import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 from sybline.client.publish_options import PublishKeywords, read_options

@@ -12,7 +12,8 @@ from dataclasses import asdict
 from typing import Final
 from urllib.parse import urlsplit
 
-from sybline.cli.connection import UsageError, load_secret
+from sybline.cli.arguments import UsageError
+from sybline.cli.credentials import load_secret
 from sybline.cli.output import CommandResult, format_result, format_table
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.cli.signals import StoppedBySignal, run_until_stopped

@@ -13,10 +13,9 @@ from shlex import quote
 from typing import Any, Final, NamedTuple
 
 from sybline import limits
-from sybline.cli.arguments import print_diagnostics
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_table
 from sybline.cli.signals import run_shielded

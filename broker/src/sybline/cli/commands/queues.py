@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from sybline.cli.arguments import integer_parser, print_diagnostics
+from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands import queue_messages
 from sybline.cli.commands.filter_flags import add_filter_flags
@@ -25,7 +25,6 @@ from sybline.cli.commands.queue_texts import (
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.commands.stream_reading import replay
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, as_dict
 from sybline.client.declarations import OPTION_METHODS, build_definition, plan_declaration, update_limits, update_queue

@@ -13,13 +13,16 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.cli.arguments import (
+    UsageError,
     add_command,
     add_settings_arguments,
     load_settings_or_raise,
     print_diagnostics,
     seconds,
 )
-from sybline.cli.connection import OPERATOR_CONFIG, UsageError, ask_new_password, load_secret
+from sybline.cli.connection import OPERATOR_CONFIG
+from sybline.cli.credentials import load_secret
+from sybline.cli.prompts import ask_new_password
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.util.text import trim, trim_path
 

@@ -8,9 +8,8 @@ from argparse import Namespace
 from typing import Final
 
 from sybline import limits
-from sybline.cli.arguments import print_diagnostics
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.consuming import describe_count_not_reached, open_stdout, print_body
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
 from sybline.cli.output import CommandResult, as_dict
 from sybline.cli.signals import run_shielded

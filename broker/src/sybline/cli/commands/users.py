@@ -4,14 +4,15 @@ from argparse import Namespace
 from contextlib import suppress
 from typing import Any, Final
 
-from sybline.cli.arguments import print_diagnostics
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.command_groups import PREFIX, CommandGroup, argument, repeatable
 from sybline.cli.commands import identities
 from sybline.cli.commands.roles import find_role, format_regex_permissions
 from sybline.cli.commands.vhosts import find_vhost
-from sybline.cli.connection import UsageError, ask_new_password, load_secret
+from sybline.cli.credentials import load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
+from sybline.cli.prompts import ask_new_password
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.exchange_kinds import PREDECLARED, kind_from_proto

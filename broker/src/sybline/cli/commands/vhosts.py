@@ -4,10 +4,9 @@ from argparse import Namespace
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from sybline.cli.arguments import choice_kwargs, integer_parser
+from sybline.cli.arguments import UsageError, choice_kwargs, integer_parser
 from sybline.cli.command_groups import AddArguments, CommandGroup, argument, mutually_exclusive
 from sybline.cli.commands.removals import delete_if_exists
-from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_bytes, format_table, without_empty_columns
 from sybline.v1 import vhosts_pb2 as pb

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sybline.cli.arguments import add_command, seconds
-from sybline.cli.connection import add_connection_arguments, add_vhost_argument
+from sybline.cli.connection_flags import add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import INTERRUPTED_STATUS, run_client
 from sybline.client.access import Access
 
