@@ -191,8 +191,10 @@ async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
         if not counts.matched:
             continue
         rows = [(f"{messages:,}", value or "(none)") for value, messages in top]
-        rows += [(f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see --top)")] * bool(others)
-        rows += [(f"{cut:,}", "(cut: too many or too long values, so the counts above are lower bounds)")] * bool(cut)
+        if others:
+            rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see --top)"))
+        if cut:
+            rows.append((f"{cut:,}", "(cut: too many or too long values, so the counts above are lower bounds)"))
         lines += [*format_table([("MESSAGES", name if ":" in name else name.upper()), *rows]), ""]
     lines.append(format_count(counts.matched, "message"))
     return CommandResult({"matched": counts.matched, "tallies": tallies}, "\n".join(lines))
@@ -478,10 +480,8 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
             return await _redrive_oldest(client, arguments, queue, wanted.reason)
     if arguments.counted and most and (left := await _count_redrivable(client, arguments, queue)):
         _note_others(left.messages - done["kept"])
-    kept = f"\n{format_count(done['kept'], 'matching message')} kept: the target is full or missing" * bool(
-        done["kept"]
-    )
-    return CommandResult(dict(done), describe() + kept, status=int(bool(kept)))
+    kept = f"\n{format_count(done['kept'], 'matching message')} kept: the target is full or missing"
+    return CommandResult(dict(done), describe() + (kept if done["kept"] else ""), status=int(done["kept"] > 0))
 
 
 async def _redrive_oldest(
