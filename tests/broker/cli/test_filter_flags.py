@@ -188,7 +188,7 @@ async def test_long_change_shows_its_progress_and_prints_its_total_after_an_erro
 
     monkeypatch.setattr(MemberClient, "call_at_most_once", fail_after_one_batch)
     monkeypatch.setattr(queue_messages, "_REDRIVE_BATCH", 5)
-    monkeypatch.setattr(queue_messages, "_PROGRESS_AFTER_S", 0)
+    monkeypatch.setattr("sybline.cli.commands.scans._PROGRESS_AFTER_S", 0)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     expected = f"\x1b[K{total_so_far}\r\x1b[Ksybline: not finished: {total_so_far}\nsybline: no leader"
     assert await typed(line) == (1, expected)

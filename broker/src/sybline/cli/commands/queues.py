@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands import queue_messages
+from sybline.cli.commands import purging, queue_messages
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import change_group, list_exceptions
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
@@ -239,7 +239,7 @@ async def _call_and_print_option_warnings(client: MemberClient, method: str, req
     "delete a queue with all its messages",
     _NAME,
     confirm="Delete queue {name} with all its messages?",
-    preview=queue_messages.preview_deletion,
+    preview=purging.preview_deletion,
 )
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeleteQueueRequest(name=arguments.name)
@@ -311,8 +311,8 @@ QUEUES.command(
     _add_count_default,
     examples=_SCAN_HELP,
     confirm="Delete messages of queue {name}?",
-    preview=queue_messages.preview_purge,
-)(queue_messages.purge)
+    preview=purging.preview_purge,
+)(purging.purge)
 
 
 async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:

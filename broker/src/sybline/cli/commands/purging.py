@@ -1,0 +1,220 @@
+"""`sybline queues purge`, which deletes no more than its user has confirmed."""
+
+from argparse import Namespace
+from typing import Final
+
+from sybline import limits
+from sybline.cli.arguments import UsageError, print_diagnostics
+from sybline.cli.commands.filter_flags import list_conditions, read_filter
+from sybline.cli.commands.queue_messages import get_queue
+from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, scan
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
+from sybline.cli.output import CommandResult
+from sybline.cli.signals import run_shielded
+from sybline.queue_options import count_messages
+from sybline.queue_options.advice import JOB_MAY_RUN
+from sybline.util.text import format_count
+from sybline.v1 import queues_pb2 as pb
+
+_ANY_COUNT: Final = 1 << 63
+
+
+async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
+    """Return how many messages are in a queue that is about to be deleted or purged."""
+    try:
+        queue = await get_queue(client, arguments.name)
+    except CallFailed as error:
+        if error.reason != "QUEUE_NOT_FOUND":
+            raise
+        return f"There is no queue {arguments.name}. "
+    return _describe_size(queue.counts)
+
+
+def _describe_size(counts: pb.QueueCounts) -> str:
+    return f"Messages in the queue: {count_messages(counts):,}, of which {counts.leased:,} are unacked. "
+
+
+def _count_deletable(counts: pb.QueueCounts, arguments: Namespace) -> int:
+    return count_messages(counts) - (0 if arguments.leased else counts.leased)
+
+
+def _read_purge_filter(arguments: Namespace) -> pb.MessageFilter | None:
+    wanted = read_filter(arguments)
+    if arguments.id and (arguments.count or list_conditions(wanted)):
+        raise UsageError("--id names the messages, so --count and a filter cannot be used with it")
+    if (wanted.session or pb.MESSAGE_STATE_LEASED in wanted.states) and not arguments.leased:
+        raise UsageError("the filter selects unacked messages; add --unacked to delete them")
+    return wanted if list_conditions(wanted) else None
+
+
+async def preview_purge(client: MemberClient, arguments: Namespace) -> str | None:
+    """Return what a purge would delete. The purge then covers only the messages that were there for this count."""
+    wanted = _read_purge_filter(arguments)
+    if arguments.id:
+        return f"Messages to delete: {', '.join(map(str, arguments.id))}. "
+    most = f"At most {arguments.count:,} are deleted. " if arguments.count else ""
+    if wanted is None:
+        cursor, queue = await _mark_tail(client, arguments.name), await get_queue(client, arguments.name)
+        arguments.counted = Counted(_count_deletable(queue.counts, arguments), cursor)
+        return _describe_size(queue.counts) + most
+    counts = await count_matches(client, arguments, arguments.name, wanted, ["state"])
+    unacked = counts.values["state"]["unacked"]
+    staying = 0 if arguments.leased else unacked
+    arguments.counted = Counted(counts.matched - staying, counts.first_cursor)
+    held = f", of which {unacked:,} are unacked{'' if arguments.leased else ' and stay'}" if unacked else ""
+    return f"Messages that match: {counts.matched:,}{held}. {most}" if counts.matched else None
+
+
+async def _mark_tail(client: MemberClient, name: str) -> str:
+    """Return a cursor that spares later messages, or "" if the user may not peek or the member is too old."""
+    nothing = pb.MessageFilter(states=[pb.MESSAGE_STATE_RETAINED])  # So the scan has nothing to visit.
+    try:
+        response = await client.call_with_retries(
+            "Queues.CountMessages", pb.CountMessagesRequest(name=name, filter=nothing)
+        )
+    except CallFailed as error:
+        if error.code.name not in ("PERMISSION_DENIED", "UNIMPLEMENTED"):
+            raise
+        return ""
+    return str(response.progress.first_cursor)
+
+
+async def purge(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Delete all messages, those with the given ids, or those that match."""
+    wanted, (most, cursor) = _read_purge_filter(arguments), read_limit(arguments)
+    request = pb.PurgeMatchingRequest(
+        name=arguments.name, filter=wanted, all=wanted is None, cursor=cursor, leased=arguments.leased, count=most
+    )
+    if wanted is not None:
+        return await _purge_matching(client, arguments, request)
+    if most is None:
+        return await _purge_at_once(client, arguments)
+    return await _purge_oldest(client, arguments, request)
+
+
+async def _purge_in_steps(
+    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+) -> pb.PurgeMatchingResponse:
+    """Return the sum of the responses, or raise MemberTooOld if nothing was deleted for that reason."""
+    done, has_count = pb.PurgeMatchingResponse(), request.HasField("count")
+
+    def take(response: pb.PurgeMatchingResponse) -> bool:
+        done.purged += response.purged
+        done.kept += response.kept
+        done.kept_encoded += response.kept_encoded
+        if has_count:
+            request.count -= response.purged
+        return has_count and not request.count
+
+    if has_count and not request.count:
+        return done
+    try:
+        await scan(client, arguments, "PurgeMatching", request, take, lambda: _describe_purged(client, done.purged))
+    except CallFailed as error:
+        # Release 0.7.0 has no reason of its own for the fields that it lacks.
+        if done.purged or not any(each in str(error) for each in ("does not know field", "has no condition")):
+            raise
+        raise MemberTooOld(str(error)) from error
+    if arguments.leased and done.purged:
+        print_diagnostics([JOB_MAY_RUN], kind="note: ")
+    return done
+
+
+def _describe_purged(client: MemberClient, messages: int) -> str:
+    """The count of a call whose response was lost is not known."""
+    return f"{'at least ' if client.has_lost_response else ''}{format_count(messages, 'message')} deleted"
+
+
+async def _purge_oldest(client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest) -> CommandResult:
+    async def count_left() -> int:
+        return _count_deletable((await get_queue(client, arguments.name)).counts, arguments)
+
+    try:
+        purged = (await _purge_in_steps(client, arguments, request)).purged
+    except MemberTooOld as error:
+        if (left := await count_left()) > request.count:
+            text = f"the queue has {left:,} messages now, and a member before 0.8.0 cannot stop at {request.count:,}"
+            raise CommandFailed(f"{text}; --yes without --count deletes all") from error
+        return await _purge_at_once(client, arguments)
+    note_others(await count_left())
+    return CommandResult(pb.PurgeQueueResponse(purged=purged), _describe_purged(client, purged))
+
+
+async def _purge_matching(
+    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+) -> CommandResult:
+    wanted = request.filter
+    request.decode = is_confirmed = request.HasField("count")
+    if not is_confirmed and (wanted.states or wanted.session):
+        request.count = _ANY_COUNT  # Release 0.7.0 would delete too many, and so it rejects the call.
+    try:
+        done = await _purge_in_steps(client, arguments, request)
+    except MemberTooOld:
+        if not request.count:
+            raise
+        done = await _purge_by_search(client, arguments, request)
+    if is_confirmed:
+        left = await count_matches(client, arguments, arguments.name, wanted, ["state"])
+        if not arguments.leased:  # The purge may have stopped before it met them.
+            done.kept = left.values["state"]["unacked"]
+        note_others(left.matched - done.kept)
+    if done.kept_encoded:
+        text = f"{done.kept_encoded:,} more have the text only in their decoded body, and stay"
+        print_diagnostics(
+            [f"{text}; to delete them, add --count {done.kept_encoded} or leave out --yes"], kind="warning: "
+        )
+    why = "a consumer has taken it meanwhile" if arguments.leased and wanted.states else _why_kept(arguments)
+    kept = f"\n{format_count(done.kept, 'matching message')} kept: {why}" if done.kept else ""
+    shown = {"purged": done.purged, "kept": done.kept}
+    return CommandResult(shown, _describe_purged(client, done.purged) + kept, status=int(bool(kept)))
+
+
+async def _purge_by_search(
+    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+) -> pb.PurgeMatchingResponse:
+    """For a member of release 0.7.0, which has no count: find all ids first, and then delete those."""
+    ids, done, size = list[int](), pb.PurgeMatchingResponse(), limits.MOVES_PER_COMMAND_MAX
+    wanted = request.filter
+    leased = request.leased and (not wanted.states or pb.MESSAGE_STATE_LEASED in wanted.states)
+
+    def take(response: pb.FindMessagesResponse) -> bool:
+        ids.extend(each.id for each in response.messages if leased or each.state != pb.MESSAGE_STATE_LEASED)
+        del ids[request.count :]
+        return len(ids) == request.count
+
+    async def delete(batch: list[int]) -> None:
+        purge = pb.PurgeQueueRequest(name=request.name, ids=batch, leased=leased)
+        response = await client.call_with_retries("Queues.PurgeQueue", purge)
+        done.purged += response.purged
+        done.kept += len(response.kept_ids)
+
+    search = pb.FindMessagesRequest(
+        name=request.name, filter=wanted, cursor=request.cursor, page_size=size, body_bytes_max=1
+    )
+    await scan(client, arguments, "FindMessages", search, take, lambda: f"{len(ids):,} found")
+    with report_progress(arguments, lambda: _describe_purged(client, done.purged), is_change=True) as show:
+        for start in range(0, len(ids), size):
+            client.extend_deadline(arguments.timeout)
+            await run_shielded(delete(ids[start : start + size]))
+            show()
+    return done
+
+
+def _why_kept(arguments: Namespace) -> str:
+    return (
+        "some members are too old to delete it in its state"
+        if arguments.leased
+        else "add --unacked if a consumer has it"
+    )
+
+
+async def _purge_at_once(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
+    response = await client.call("Queues.PurgeQueue", request)
+    lines = [f"{format_count(response.purged, 'message')} deleted"]
+    if arguments.leased and response.purged:
+        print_diagnostics([JOB_MAY_RUN], kind="note: ")
+    lines += [f"message {each} is still in the queue: {_why_kept(arguments)}" for each in response.kept_ids]
+    if (missing := len(set(arguments.id)) - response.purged - len(response.kept_ids)) > 0:
+        lines.append(f"{format_count(missing, 'message')} not found in the queue")
+    return CommandResult(response, "\n".join(lines), status=int(len(lines) > 1))
