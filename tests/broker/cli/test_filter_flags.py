@@ -12,7 +12,9 @@ from sybline.cli.commands.filter_flags import format_filter
 from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.signals import StoppedBySignal
+from sybline.errors import OutcomeUnknown
 from sybline.service import scans
+from sybline.state_machine.commands import Purge
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
@@ -145,6 +147,22 @@ async def test_encoded_text_is_found_but_deleted_only_up_to_a_given_number(api: 
     _, said = await typed("queues purge q --contains Müller --yes")
     assert said.startswith("1 message deleted\nsybline: warning: 1 more have the text only in their decoded body")
     assert await typed("queues purge q --contains Müller --yes --count 1") == (0, "1 message deleted")
+
+
+async def test_purge_with_a_count_is_not_retried_after_a_lost_response(
+    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    propose = api.log.propose
+
+    async def lose_reply(command: Any, *, deadline_s: float) -> Any:
+        reply = await propose(command, deadline_s=deadline_s)
+        if isinstance(command, Purge):
+            raise OutcomeUnknown("the leader has changed")
+        return reply
+
+    monkeypatch.setattr(api.log, "propose", lose_reply)
+    status, said = await typed("queues purge q --group acme --count 2 --yes")
+    assert (status, "the outcome is unknown" in said, total(api)) == (1, True, 10)
 
 
 def test_echoed_filter_stays_on_one_line() -> None:

@@ -34,7 +34,7 @@ def _parse_assignment(text: str) -> tuple[str, str]:
     name, equals, value = parse_text(text).partition("=")
     if not (name and equals):
         raise ArgumentTypeError(f"{text!r} is not NAME=VALUE, such as queues.lease_s=60")
-    return stored_setting_name(trim(name)), trim(value)
+    return documented_setting_name(stored_setting_name(trim(name))), trim(value)
 
 
 @SETTINGS.command("list", "list the cluster-wide settings")
@@ -49,7 +49,7 @@ async def _list_settings(client: MemberClient, _: Namespace) -> CommandResult:
     argument("value", nargs="+", type=_parse_assignment, metavar="NAME=VALUE", help="as in a member's configuration"),
 )
 async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.UpdateSettingsRequest(values=dict(arguments.value))
+    request = pb.UpdateSettingsRequest(values={stored_setting_name(name): value for name, value in arguments.value})
     response = await client.call_with_retries("UpdateSettings", request)
     return CommandResult(response, _format_settings(response.settings))
 
