@@ -75,6 +75,7 @@ _LIMITS: Final = (
     ("Idempotency key", "IDEMPOTENCY_KEY_BYTES_MAX"),
     ("Idempotency keys that are remembered", "IDEMPOTENCY_KEYS_MAX"),
     ("Unique keys that are taken in one queue", "UNIQUE_KEYS_MAX"),
+    ("Error texts of all queues", "ALL_ERRORS_BYTES_MAX"),
     ("Groups of one queue that are paused or have limits of their own", "GROUP_EXCEPTIONS_MAX"),
     ("Deduplication by idempotency key", "IDEMPOTENCY_WINDOW_MS"),
     ("gRPC producers that are remembered", "PRODUCERS_MAX"),

@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "Retention deleted messages of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} before a reader got them"
           runbook_url: docs/streams.md#retention
-      # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
+      # The thresholds of the next five alerts are those of the console, `sybline top` and `sybline queues show`.
       # A queue whose overflow is skip or drop_oldest is meant to be full at times.
       - alert: SyblineQueueFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
@@ -167,6 +167,13 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
           runbook_url: docs/operations/queues.md#a-queue-is-full
+      - alert: SyblineUniqueKeysAlmostFull
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_unique_keys_fill_ratio) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above"
+          runbook_url: docs/operations/queues.md#a-queue-has-many-unique-keys
       - alert: SyblineQueueRejectsPublishes
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
         labels: {severity: warning}

@@ -33,6 +33,8 @@ def test_full_queue_warning_uses_the_effective_length_limit_and_overflow_behavio
     [
         (queue(), []),
         (queue(ready=80, leased=9, oldest_unacked_ms=59_999, last_rejected_ms_ago=300_001), []),
+        (queue(unique_keys=79, max_unique_keys=100), []),
+        (queue(unique_keys=80, max_unique_keys=100), ["many keys"]),
         (queue(ready=90), ["almost full"]),
         (queue(ready=25, leased=25, delayed=25, waiting=25), ["full"]),
         (queue(delayed=101), ["full"]),
@@ -79,6 +81,7 @@ def test_queue_is_reported_as_growing_only_if_its_backlog_rose_enough_and_inflow
 def test_console_and_alerts_use_the_same_thresholds() -> None:
     expressions = dict(re.findall(r"alert: (\w+)\n +expr: (.*)", ALERTS.read_text()))
     assert expressions["SyblineQueueAlmostFull"].endswith(f">= {troubles.ALMOST_FULL}")
+    assert expressions["SyblineUniqueKeysAlmostFull"].endswith(f">= {troubles.MANY_KEYS}")
     assert expressions["SyblineMessageUnacked"].endswith(f">= {troubles.UNACKED_S}")
     assert f"[{troubles.REJECTED_WITHIN_S // 60}m]" in expressions["SyblineQueueRejectsPublishes"]
 

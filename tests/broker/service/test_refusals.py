@@ -100,7 +100,8 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "q",
         (5,),
         "RESOURCE_EXHAUSTED",
-        "queue 'q' has reached its limit of 5 unique keys; consume its messages, or lower its unique-for",
+        "queue 'q' has reached its limit of 5 unique keys; lower its unique-for, which frees older keys at once, or "
+        "spread the jobs over more queues; consuming frees only the keys of unique-until",
     ),
     Reason.NOT_FOR_DEAD_LETTERS: (
         "q",

@@ -162,3 +162,12 @@ def test_vhost_with_too_many_queues_does_not_use_up_the_per_queue_metric_series_
     leaked = [queue(f"leak-{number}", number=number) for number in range(2, limits.QUEUE_METRIC_SERIES_MAX + 2)]
     page = scrape(*leaked, queue("orders", number=1, vhost=1, ready=3))
     assert page['sybline_queue_backlog{queue="orders",vhost="shop"}'] == 3
+
+
+def test_other_queues_show_their_highest_share_of_unique_keys_and_the_sum_of_their_error_texts() -> None:
+    used = {"unique_keys": 1_000_000, "error_text_bytes": 7, "trimmed_error_texts": 3}
+    others = [queue(f"t{each}", number=each, options=QueueFeatures(exclusive=True), **used) for each in (2, 3)]
+    page = scrape(queue("q", number=1, **used), *others)
+    families = ("unique_keys_fill_ratio", "error_text_bytes", "trimmed_error_texts")
+    assert [page[f'sybline_queue_{each}{{queue="q"}}'] for each in families] == [0.5, 7, 3]
+    assert [page[f'sybline_queue_{each}{{queue="_other"}}'] for each in families] == [0.5, 14, 6]

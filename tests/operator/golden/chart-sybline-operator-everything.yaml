@@ -445,6 +445,15 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: SyblineUniqueKeysAlmostFull
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-has-many-unique-keys
+        summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_unique_keys_fill_ratio) >= 0.8
+      for: 1m
+      labels:
+        severity: warning
     - alert: SyblineQueueRejectsPublishes
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes

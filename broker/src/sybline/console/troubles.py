@@ -16,6 +16,7 @@ from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import vhosts_pb2
 
 ALMOST_FULL: Final = 0.9  # of either limit
+MANY_KEYS: Final = 0.8  # of the limit of unique keys
 READER_LAG_PERCENT: Final = 75  # of the retention
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
 UNACKED_S: Final = 60  # A consumer that holds a message for longer may hang.
@@ -35,6 +36,7 @@ class QueueProblemKind(StrEnum):
     READER_LAGS = "reader lags"
     NEAR_TIMEOUT = "near timeout"
     ALMOST_FULL = "almost full"
+    MANY_KEYS = "many keys"
     EXPIRY_SUSPENDED = "expiry suspended"
     LONG_PAUSE = "long pause"
     OLD_UNACKED = "old unacked"
@@ -69,7 +71,12 @@ def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[Que
         queue: The queue as GetQueue or ListQueues returned it.
         trend: Its recent history. Without one, growth is not detected.
     """
-    found = (*_capacity_problems(queue, trend), *_retention_problems(queue), *_consumer_problems(queue, trend))
+    found = (
+        *_capacity_problems(queue, trend),
+        *_key_problems(queue),
+        *_retention_problems(queue),
+        *_consumer_problems(queue, trend),
+    )
     return sorted(found, key=lambda each: _RANKS[each.kind])
 
 
@@ -139,6 +146,19 @@ def _capacity_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueuePr
         yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} ({total} since it was created).")
     if ALMOST_FULL <= fill < 1:
         yield QueueProblem(QueueProblemKind.ALMOST_FULL, holds)
+
+
+def _key_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
+    taken, most = queue.counts.unique_keys, queue.counts.max_unique_keys
+    if most and taken >= most * MANY_KEYS:
+        options = queue.effective_options if queue.HasField("effective_options") else queue.options
+        remedies = []
+        if options.unique_for_ms:
+            remedies.append("lower its unique-for")
+        if options.unique_until in ("ack", "delivery"):
+            remedies.append("consume its messages")
+        text = f"{taken:,} of {most:,} unique keys are taken, and at the limit new ones are rejected."
+        yield QueueProblem(QueueProblemKind.MANY_KEYS, f"{text} To free keys, {' and '.join(remedies)}.")
 
 
 def _retention_problems(queue: pb.Queue) -> Iterator[QueueProblem]:

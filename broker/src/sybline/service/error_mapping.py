@@ -254,7 +254,10 @@ def _byte_limit_error(rejected: Rejected) -> CallError:
 
 
 def _unique_keys_error(rejected: Rejected) -> CallError:
-    text = "queue {} has reached its limit of {} unique keys; consume its messages, or lower its unique-for"
+    text = (
+        "queue {} has reached its limit of {} unique keys; lower its unique-for, which frees older keys at once, or "
+        "spread the jobs over more queues; consuming frees only the keys of unique-until"
+    )
     name, reason = rejected.subject, rejected.reason.name
     return call_error(
         "RESOURCE_EXHAUSTED",

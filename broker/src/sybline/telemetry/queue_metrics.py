@@ -87,6 +87,23 @@ _UNIQUE_KEYS: Final = Family(
     "gauge",
     "Unique keys that are taken. Only queues with unique jobs have the series.",
 )
+_UNIQUE_KEYS_FILL: Final = Family(
+    "sybline_queue_unique_keys_fill_ratio",
+    "gauge",
+    "Unique keys that are taken, divided by their limit; at 1, new keys are rejected. For `_other`, the highest of "
+    "these queues. Only queues with taken keys have the series.",
+)
+_ERROR_BYTES: Final = Family(
+    "sybline_queue_error_text_bytes",
+    "gauge",
+    "The queue's part of the cluster's memory for error texts. Only queues with such texts have the series.",
+)
+_TRIMMED_ERRORS: Final = Family(
+    "sybline_queue_trimmed_error_texts",
+    "gauge",
+    "Error texts that were shortened or dropped since the queue was created, because the cluster's memory for them "
+    "was full. Only queues with such texts have the series.",
+)
 _FILL: Final = Family(
     "sybline_queue_fill_ratio",
     "gauge",
@@ -220,6 +237,7 @@ class QueueMetrics:
             render_family(_DUPLICATES, [(labels, split_duplicates(each.counters)[1]) for labels, each in unique]),
             render_family(_UNIQUE_KEYS, [(labels, each.unique_keys) for labels, each in unique]),
         ]
+        parts += _render_budgets(rows[: len(shown)], others)
         pauses = [(labels, each.groups) for labels, each in rows if each.groups.paused]
         parts += [
             render_family(_PAUSED_GROUPS, [(labels, each.paused) for labels, each in pauses]),
@@ -263,6 +281,19 @@ class QueueMetrics:
 def queue_labels(name: str, vhost: str) -> str:
     """Return the labels of a queue, given the stored name of its virtual host."""
     return f"{label_text(queue=name)},{vhost_label(vhost)}" if vhost else label_text(queue=name)
+
+
+def _render_budgets(rows: _Rows, others: list[QueueStats]) -> Iterator[str]:
+    """Render what the queues use of the limits of unique keys and error texts, without the series that are 0."""
+    families: tuple[tuple[Family, Callable[[QueueStats], float], Callable[[list[float]], float]], ...] = (
+        (_UNIQUE_KEYS_FILL, lambda queue: queue.unique_keys / limits.UNIQUE_KEYS_MAX, max),
+        (_ERROR_BYTES, lambda queue: queue.error_text_bytes, sum),
+        (_TRIMMED_ERRORS, lambda queue: queue.trimmed_error_texts, sum),
+    )
+    for family, value_of, combine in families:
+        samples = [(labels, value_of(queue)) for labels, queue in rows]
+        samples.append((_OTHER_LABELS, combine([0, *map(value_of, others)])))
+        yield render_family(family, [each for each in samples if each[1]])
 
 
 def _has_unique_jobs(queue: QueueStats) -> bool:

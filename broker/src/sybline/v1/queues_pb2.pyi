@@ -341,7 +341,7 @@ class QueueAccess(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[str]] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueCounts(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes", "dead_letters", "retained", "last_vhost_full_ms_ago", "unique_keys")
+    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes", "dead_letters", "retained", "last_vhost_full_ms_ago", "unique_keys", "max_unique_keys", "error_text_bytes")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -358,6 +358,8 @@ class QueueCounts(_message.Message):
     RETAINED_FIELD_NUMBER: _ClassVar[int]
     LAST_VHOST_FULL_MS_AGO_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_KEYS_FIELD_NUMBER: _ClassVar[int]
+    MAX_UNIQUE_KEYS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_TEXT_BYTES_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -374,10 +376,12 @@ class QueueCounts(_message.Message):
     retained: int
     last_vhost_full_ms_ago: int
     unique_keys: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ..., dead_letters: _Optional[int] = ..., retained: _Optional[int] = ..., last_vhost_full_ms_ago: _Optional[int] = ..., unique_keys: _Optional[int] = ...) -> None: ...
+    max_unique_keys: int
+    error_text_bytes: int
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ..., dead_letters: _Optional[int] = ..., retained: _Optional[int] = ..., last_vhost_full_ms_ago: _Optional[int] = ..., unique_keys: _Optional[int] = ..., max_unique_keys: _Optional[int] = ..., error_text_bytes: _Optional[int] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
-    __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused", "duplicates")
+    __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused", "duplicates", "trimmed_error_texts")
     class DeadLetteredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -410,6 +414,7 @@ class QueueTotals(_message.Message):
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     DUPLICATES_FIELD_NUMBER: _ClassVar[int]
+    TRIMMED_ERROR_TEXTS_FIELD_NUMBER: _ClassVar[int]
     published: int
     moved_in: int
     delivered: int
@@ -421,7 +426,8 @@ class QueueTotals(_message.Message):
     removed: _containers.ScalarMap[str, int]
     refused: _containers.ScalarMap[str, int]
     duplicates: int
-    def __init__(self, published: _Optional[int] = ..., moved_in: _Optional[int] = ..., delivered: _Optional[int] = ..., redelivered: _Optional[int] = ..., acked: _Optional[int] = ..., returned: _Optional[int] = ..., redriven: _Optional[int] = ..., dead_lettered: _Optional[_Mapping[str, int]] = ..., removed: _Optional[_Mapping[str, int]] = ..., refused: _Optional[_Mapping[str, int]] = ..., duplicates: _Optional[int] = ...) -> None: ...
+    trimmed_error_texts: int
+    def __init__(self, published: _Optional[int] = ..., moved_in: _Optional[int] = ..., delivered: _Optional[int] = ..., redelivered: _Optional[int] = ..., acked: _Optional[int] = ..., returned: _Optional[int] = ..., redriven: _Optional[int] = ..., dead_lettered: _Optional[_Mapping[str, int]] = ..., removed: _Optional[_Mapping[str, int]] = ..., refused: _Optional[_Mapping[str, int]] = ..., duplicates: _Optional[int] = ..., trimmed_error_texts: _Optional[int] = ...) -> None: ...
 
 class ListQueuesRequest(_message.Message):
     __slots__ = ("prefix", "page_size", "page_token")

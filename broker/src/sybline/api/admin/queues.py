@@ -16,7 +16,7 @@ from sybline.api.admin.option_requests import (
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
-from sybline.limits import TTL_MS_MAX
+from sybline.limits import TTL_MS_MAX, UNIQUE_KEYS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings
 from sybline.role_names import ROLE_PREFIX
@@ -316,6 +316,8 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
             "last_vhost_full_ms_ago": _age_ms(stats.last_vhost_full_ms, now_ms) or None,
             "unique_keys": stats.unique_keys if stats.options.is_unique else None,
+            "max_unique_keys": UNIQUE_KEYS_MAX if stats.options.is_unique else None,
+            "error_text_bytes": stats.error_text_bytes or None,
         },
         totals={
             "published": counters.published,
@@ -328,6 +330,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "dead_lettered": counters.dead_lettered or None,
             "removed": counters.removed or None,
             "refused": refused or None,
+            "trimmed_error_texts": stats.trimmed_error_texts or None,
             "duplicates": duplicates if duplicates or stats.options.is_unique else None,
         },
     )

@@ -40,7 +40,22 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
             ("unique keys", f"{counts.unique_keys:,} taken"),
             ("duplicates", f"{queue.totals.duplicates:,} dropped"),
         ]
-    return rows + [("trouble", f"{each.kind}: {each.text}") for each in find_queue_problems(queue)]
+    return (
+        rows
+        + _error_text_rows(queue)
+        + [("trouble", f"{each.kind}: {each.text}") for each in find_queue_problems(queue)]
+    )
+
+
+def _error_text_rows(queue: pb.Queue) -> list[tuple[str, str]]:
+    if not (trimmed := queue.totals.trimmed_error_texts):
+        return []
+    return [
+        (
+            "error texts",
+            f"{trimmed:,} shortened or dropped for lack of memory; {queue.counts.error_text_bytes:,} bytes kept",
+        )
+    ]
 
 
 def consumer_lines(queue: pb.Queue) -> list[str]:

@@ -83,6 +83,7 @@ function features({ counts, totals, options, effective_options: effective, defin
     ["Skipped", ifAny(totals.refused.skipped), "for lack of room, since the queue was created"],
     ["Unique keys", ifAny(counts.unique_keys), "taken now"],
     ["Duplicates", ifAny(totals.duplicates), "dropped because their unique key was taken, since the queue was created"],
+    ["Trimmed errors", ifAny(totals.trimmed_error_texts), "texts that were shortened or dropped for lack of memory"],
     ...(effective ? [] : describePolicy(options)), // With a policy, they have a table of their own.
   ];
 }

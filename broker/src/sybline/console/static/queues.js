@@ -28,7 +28,7 @@ const has =
 const VIEWS = [
   ["All", () => true],
   ["Need attention", (q) => q.trouble],
-  ["Full or almost", has("full", "rejecting", "almost full")],
+  ["Full or almost", has("full", "rejecting", "almost full", "many keys")],
   ["Old unacked", has("old unacked")],
   ["No consumer", has("no consumer")],
   ["Growing", has("growing")],
