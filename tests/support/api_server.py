@@ -26,6 +26,7 @@ from sybline.state_machine.commands import AssignRole, BootstrapAdmin, Caller, C
 from sybline.state_machine.replies import Done, SessionOpened
 from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.util.memory_budget import MemoryBudget
+from sybline.util.memory_room import MemoryRoom
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.engines import ENGINE
@@ -86,7 +87,9 @@ class Api:
         self.clock = ManualClock()
         self.log = MemoryLog(self.clock)
         self.metrics = CountedCalls()
-        self.hasher = PasswordHasher(cost_n=CHEAP_COST_N)
+        self.memory = 0, 256 * limits.MIB  # what the member uses, and its limit
+        room = MemoryRoom(lambda: self.memory, self.clock)
+        self.hasher = PasswordHasher(cost_n=CHEAP_COST_N, room=room)
         self.polls = RecentPolls(self.clock)
         self.health_info = MemberHealthInfo(
             "0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30
@@ -121,7 +124,7 @@ class Api:
             stored_sessions=self.stored,
             tokens=load_token_verifier(self.settings, self.clock),
             body_bytes_max=body_bytes_max,
-            in_flight=InFlightMemory(budget or MemoryBudget()),
+            in_flight=InFlightMemory(budget or MemoryBudget(), room),
         )
         self.admin = Caller(ADMIN, consumer_named("admin of the test"))
         self.ended_because: list[str] = []  # a member would have ended its process

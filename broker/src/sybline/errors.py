@@ -65,7 +65,7 @@ class Overloaded(NotApplied):
 
 
 class HashingOverloaded(Overloaded):
-    """Too many passwords wait to be hashed (U-4)."""
+    """Too many passwords wait to be hashed (U-4), or there is no memory for a hash (Z-8)."""
 
     status = "RESOURCE_EXHAUSTED"
 

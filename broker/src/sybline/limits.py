@@ -256,6 +256,7 @@ PORT_CLOSES_S_MAX: Final = 1.0  # A stopping member waits this long for its port
 
 # --- Login (U-4, wire §8) ---
 PASSWORD_HASHES_AT_ONCE: Final = 2  # The most passwords that a member hashes concurrently.
+PASSWORD_HASH_BYTES: Final = 32 * MIB  # The memory of one hash.
 PASSWORD_HASH_QUEUE_MAX: Final = 64  # The most passwords that wait to be hashed.
 FAILED_LOGINS_PER_MINUTE: Final = 10  # Logins are throttled after this many failures in a minute.
 FAILED_LOGIN_BACKOFF_S_MIN: Final = 1.0  # The first login backoff. Each further failure doubles it.

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 
 from sybline import limits
 from tests.bench.report import Report, ratio
-from tests.bench.scaling import backlogs, consumers, memory
+from tests.bench.scaling import alarm, backlogs, consumers, memory
 from tests.bench.scaling.meter import DEADLINE_S, Cost, Meter, connect, metered_member, read_figure
 
 RESTART_GROWTH_MAX = 1.25
@@ -133,7 +133,7 @@ async def compare_memory(letters: int) -> bool:
 
 
 async def main() -> int:
-    known = [*backlogs.FEATURES, *consumers.CROWDS, "memory", "idle-grpc"]
+    known = [*backlogs.FEATURES, *consumers.CROWDS, "memory", "alarm", "idle-grpc"]
     parser = argparse.ArgumentParser(prog="python -m tests.bench.scaling", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=known, default=known)
     parser.add_argument("--jobs", type=int, default=1_000_000, help="the larger backlog")
@@ -146,6 +146,9 @@ async def main() -> int:
         report.say("")
     if "memory" in arguments.only:
         are_met &= await compare_memory(arguments.jobs)
+        report.say("")
+    if "alarm" in arguments.only:
+        await alarm.run(report)
         report.say("")
     if "idle-grpc" in arguments.only:
         async with metered_member() as meter:

@@ -34,6 +34,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.sizes import OWN_SIZES
 from sybline.state_machine.replies import Delivery
 from sybline.storage import files
+from sybline.util.memory_room import MemoryRoom
 from tests.support import members
 from tests.support.members import Group, Root, engine_of, propose, running, until
 from tests.support.replicas import ranges_of
@@ -264,3 +265,12 @@ async def test_maps_follow_entries_that_compaction_has_rewritten(
         assert (record.end - record.start < JOBS // 4 * BODY_BYTES) == is_compressed
         await backlog.check_that_maps_serve()
         assert not backlog.journal.damage.reports
+
+
+@pytest.mark.parametrize(("used_mib", "is_mapped"), [(205, True), (215, False)])
+def test_maps_leave_the_memory_of_a_password_check_free(used_mib: int, is_mapped: bool) -> None:
+    payloads, command = Payloads(), random_publish(random.Random(0))[0]
+    payload = payloads.by_index[1] = encode_request(1, 1, 0, command, now_ms=7)
+    maps = EntryMaps(payloads, limits.MIB, lambda: 0, MemoryRoom(lambda: (used_mib * limits.MIB, 256 * limits.MIB)))
+    maps.add(1, payload, EntryBodies(entry_as_single_publish(decode_command(payload)), 7))
+    assert bool(maps.bytes) == is_mapped

@@ -31,6 +31,7 @@ class Machine:
         self.open_files: int | OSError = 10
         self.log_is_full = False
         self.trims = 0
+        self.coming_bytes = 0
 
     def disk_usage(self, _directory: Path) -> SimpleNamespace:
         return SimpleNamespace(free=_told(self.free_bytes), total=1_000)
@@ -59,6 +60,7 @@ class Bench:
             pressure=self.pressure,
             is_full=lambda: machine.log_is_full,
             measured=self.told.append,
+            coming_bytes=lambda: machine.coming_bytes,
         )
 
     async def events(self) -> list[tuple[str, str]]:
@@ -198,3 +200,8 @@ async def test_memory_watermark_follows_a_changing_limit(bench: Bench, monkeypat
     assert await measure() == (480, {"memory"})
     limit_bytes = 1_000
     assert await measure() == (800, set())
+
+
+async def test_memory_that_the_state_will_take_raises_the_alarm_in_advance(bench: Bench) -> None:
+    bench.machine.coming_bytes = 600
+    assert await bench.events() == [("resource_short", "memory")]

@@ -149,6 +149,7 @@ class AmqpConnection:
         counts, vhost = self._context.channels, self.client.login.vhost
         if (rejected := counts.check_share(vhost, limits.AMQP_SHARED_CHANNELS)) is not None:
             raise AmqpError(ReplyCode.NOT_ALLOWED, rejection_error(rejected).text)
+        self._context.api_context.room.admit("channels")
         counts.add(vhost, 1)
         self.channels[number] = AmqpChannel(self, number)
         self.client.send(number, methods.ChannelOpenOk(b""))

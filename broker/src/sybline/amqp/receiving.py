@@ -180,8 +180,9 @@ class ConsumeMethods:
         self._check_access(queue)
         if (rejected := client.machine().check_fetch(client.login.queue_key(queue), client.login.consumer)) is not None:
             raise client.error(rejected)
+        key, windows = client.login.queue_key(queue), self._context.gate.multiplexer.windows
         while client.machine().has_leasable_messages(
-            client.login.queue_key(queue), b"", self._context.api_context.log.now_ms()
+            key, b"", self._context.api_context.log.now_ms(), is_held=not windows.allowance(key)
         ):
             if not method.no_ack and self._is_get_withheld(queue):
                 await self._wait_while_get_withheld(queue)

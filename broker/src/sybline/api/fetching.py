@@ -105,7 +105,9 @@ class Fetcher:
         return _NOTHING
 
     def _flow_allows_delivery(self, queue: QueueKey) -> bool:
-        """Return whether the queue's flow control allows a delivery now."""
+        """Return whether the queue's flow control and a memory alarm allow a delivery now."""
+        if not self._multiplexer.windows.allowance(queue):
+            return False
         return self._machine().allowed_deliveries(queue, self._log.now_ms()).messages > 0
 
     def _poll_report_interval_s(self, queue: QueueKey) -> float:
@@ -131,6 +133,8 @@ class Fetcher:
 
     def _build_lease(self, call: Call, queue: str, amount: int, *, repeats: bool = False) -> LeaseMessages:
         lease_ms = self._machine().fetch_lease_ms(call.caller.queue_key(queue), self._lease_ms())
+        if not repeats:
+            amount = min(amount, max(1, self._multiplexer.windows.allowance(call.caller.queue_key(queue))))
         return LeaseMessages(call.caller, queue, amount, self._lease_bytes, lease_ms, repeats)
 
     def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> Awaitable[bytes]:
@@ -226,8 +230,10 @@ class Fetcher:
 
     def _can_lease_or_renew(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
         """Return whether local state has messages to lease or leases to renew, or None if the queue is unknown."""
+        key = caller.queue_key(queue)
+        is_held = not self._multiplexer.windows.allowance(key)
         return self._machine().has_leasable_messages(
-            caller.queue_key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated
+            key, caller.consumer, self._log.now_ms(), is_repeated=is_repeated, is_held=is_held
         )
 
     async def _catch_up_and_check_leasable(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:

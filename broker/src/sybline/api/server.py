@@ -168,6 +168,7 @@ class ApiServer:
             request_bytes_max=api_context.read_bytes_max,
             unread_bytes=api_context.in_flight.budget.rpc_receive_window_bytes,
             connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left),
+            room=api_context.room,
             connection_age_s=age_s,
             # A stream that has just started must reach its own maximum age, and its messages may then be processed for
             # as long as they can be leased.

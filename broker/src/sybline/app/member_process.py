@@ -42,6 +42,7 @@ from sybline.telemetry.metrics import Metrics
 from sybline.telemetry.stream_metrics import ReadCounts
 from sybline.telemetry.unreadiness import UnreadinessLog
 from sybline.util.fail_stop import end_process, supervise
+from sybline.util.memory_room import MemoryRoom, ProcessMemory
 
 if TYPE_CHECKING:
     from sybline.config.redis_options import ReloadingSessionStore
@@ -79,6 +80,7 @@ class MemberProcess:
         self._tokens = load_token_verifier(settings, self._clock)
         self._signing_keys = [each.keys for each in self._tokens.issuers] if self._tokens else []
         earlier = loaded.earlier_secrets
+        self._room = MemoryRoom(ProcessMemory(self._clock), self._clock)
         self._hasher = self._build_hasher(earlier.get("passwords.pepper", ()))
         polls = RecentPolls(self._clock)
         self._member = self._build_member(polls, earlier.get("peer.secret", ()))
@@ -287,6 +289,7 @@ class MemberProcess:
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=tuple(each.encode() for each in earlier_peppers),
             at_once=memory_budget(settings.limits).max_concurrent_hashes,
+            room=self._room,
         )
 
     def _build_member(self, polls: RecentPolls, earlier_secrets: tuple[str, ...]) -> Member:
@@ -417,7 +420,7 @@ class MemberProcess:
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
             disk_headroom=self._member.disk_headroom,
-            in_flight=InFlightMemory(memory_budget(settings.limits)),
+            in_flight=InFlightMemory(memory_budget(settings.limits), self._room),
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(
                 limits.REFUSED_REQUEST_BYTES_MAX,

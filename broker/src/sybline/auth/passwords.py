@@ -13,6 +13,7 @@ import hashlib
 import hmac
 import secrets
 import threading
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
@@ -25,6 +26,7 @@ from sybline.auth import rabbitmq_hashes
 from sybline.auth.cpu_share import CpuShare
 from sybline.errors import HashingOverloaded, NotProposed
 from sybline.state_machine.commands import PasswordHash
+from sybline.util.memory_room import MemoryRoom
 
 T = TypeVar("T")
 SCHEME: Final = "scrypt"
@@ -37,6 +39,8 @@ SALT_BYTES: Final = 16
 DIGEST_BYTES: Final = 32
 PEPPER_CHECK_BYTES: Final = 8
 _PEPPER_CHECK_TEXT: Final = b"sybline pepper check"
+_ROOM_POLL_S: Final = 0.05
+_ROOM_WAIT_S_MAX: Final = 5.0  # It is below the login timeouts, so that clients learn the reason.
 _VERIFIED_MAX: Final = 10_000  # The size of the cache, at about 200 bytes per entry.
 
 
@@ -50,17 +54,20 @@ class PasswordHasher:
         earlier_peppers: Sequence[bytes] = (),
         cost_n: int = COST_N,
         at_once: int = limits.PASSWORD_HASHES_AT_ONCE,
+        room: MemoryRoom | None = None,
     ) -> None:
         """`pepper` is an optional secret mixed into every hash. `cost_n` is scrypt's N, which only tests lower.
 
         `earlier_peppers` are variants of the pepper as release 0.1.0 may have read it. Each stored hash records which
-        one it used.
+        one it used. Each hash waits until `room` has its memory.
         """
         self._pepper = pepper
         self._peppers = {_pepper_fingerprint(each): each for each in (*earlier_peppers, pepper)}
         self._cost_n = cost_n
         self._pool = ThreadPoolExecutor(at_once, thread_name_prefix="password-hash")
         self._share = CpuShare()
+        self._room = room or MemoryRoom()
+        self._next_in_line = threading.Lock()
         self._lock = threading.Lock()
         self._cache_secret = secrets.token_bytes(DIGEST_BYTES)
         self._verified: dict[bytes, None] = {}  # The verified passwords, keyed by `_cache_key`.
@@ -85,7 +92,7 @@ class PasswordHasher:
         """Hash a password with a new salt. If the stored hash `beside` is given, reuse its pepper.
 
         Raises:
-            HashingOverloaded: the hashing queue is full.
+            HashingOverloaded: the hashing queue is full, or there is no memory for the hash.
             NotProposed: the deadline passed before the hash was computed.
         """
         salt = secrets.token_bytes(SALT_BYTES)
@@ -99,7 +106,7 @@ class PasswordHasher:
         """Return whether a password matches `stored`. For None (unknown user), do a dummy hash and return False.
 
         Raises:
-            HashingOverloaded: the hashing queue is full.
+            HashingOverloaded: the hashing queue is full, or there is no memory for the hash.
             NotProposed: the deadline passed before the hash was computed.
             ValueError: a newer version stored the hash, with a scheme that this one does not know.
         """
@@ -166,14 +173,34 @@ class PasswordHasher:
 
     async def _run_in_pool(self, function: Callable[[], T], deadline_s: float) -> T:
         """Run a function in a hashing thread, and return its result."""
-        work = self._submit(function)
+        abandoned = threading.Event()
+        ends_s = time.monotonic() + min(deadline_s * limits.SHARE_OF_DEADLINE, _ROOM_WAIT_S_MAX)
+        work = self._submit(partial(self._run_with_room, function, ends_s, abandoned))
         try:
             await asyncio.wait([asyncio.wrap_future(work)], timeout=deadline_s)
         finally:
+            abandoned.set()
             work.cancel()  # Free the queue slot if the caller has gone.
         if work.cancelled() or not work.done():
             raise NotProposed("the deadline passed before the password was hashed")
-        return work.result()
+        if (result := work.result()) is None:
+            raise HashingOverloaded("memory for a password check", retry_after_s=_ROOM_WAIT_S_MAX)
+        return result
+
+    def _run_with_room(self, function: Callable[[], T], ends_s: float, abandoned: threading.Event) -> T | None:
+        """Call a function that hashes once there is memory for it, or return None."""
+        with self._next_in_line:  # Otherwise the thread that has just hashed would always take the room again.
+            while True:
+                # Behind another hash it waits for its turn, as it would in the queue.
+                is_late = time.monotonic() >= ends_s and not self._room.is_hashing
+                if self._room.begin_hash():
+                    break
+                if is_late or abandoned.wait(_ROOM_POLL_S):
+                    return None
+        try:
+            return function()
+        finally:
+            self._room.end_hash()
 
     def _submit(self, function: Callable[[], T]) -> "Future[T]":
         with self._lock:

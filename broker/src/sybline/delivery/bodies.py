@@ -71,9 +71,10 @@ class BodyReader:
         self._read_ahead = read_ahead
         self._is_in_memory = is_in_memory
         self._report_missing = report_missing_body
-        self._memory = (in_flight or InFlightMemory()).sending
+        in_flight = in_flight or InFlightMemory()
+        self._memory = in_flight.sending
         self._cache: OrderedDict[int, EntryBodies] = OrderedDict()
-        self._maps = EntryMaps(stored or NothingOnDisk(), map_bytes_max, lambda: machine().now_ms)
+        self._maps = EntryMaps(stored or NothingOnDisk(), map_bytes_max, lambda: machine().now_ms, in_flight.room)
         # An entry gets a map when it is needed again after a wasteful read, so reads in log order never pay for one.
         # Once that has happened to a queue, its entries get their maps at the first read while the cache thrashes.
         self._wasted: dict[int, None] = {}

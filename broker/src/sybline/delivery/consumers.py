@@ -81,6 +81,7 @@ class Consumers:
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
+        self._multiplexer.room.admit("consumers")
         holder = Caller(login.principal, self.new_id(id_prefix))
         has_session = self._machine().version < LeaseMessages.fields_since["login"]
         if not has_session:

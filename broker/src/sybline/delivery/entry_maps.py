@@ -25,6 +25,7 @@ from sybline.replication.interface import StoredPayloads
 from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.storage.log.payload_parts import PayloadParts
+from sybline.util.memory_room import MemoryRoom
 
 _CHUNK_BYTES: Final = 1 * limits.KIB  # Smaller bodies that differ in nothing else share a checksum, up to this size.
 _MAP_OVERHEAD_BYTES: Final = 512
@@ -131,7 +132,10 @@ class _Read(NamedTuple):
 class EntryMaps:
     """The maps of a member's log entries, by index, within a memory limit."""
 
-    def __init__(self, stored: StoredPayloads, bytes_max: int, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, stored: StoredPayloads, bytes_max: int, now_ms: Callable[[], int], room: MemoryRoom | None = None
+    ) -> None:
+        self._room = room or MemoryRoom()
         self._stored = stored
         self._bytes_max = bytes_max
         self._now_ms = now_ms
@@ -145,6 +149,8 @@ class EntryMaps:
     def add(self, index: int, payload: bytes, entry: EntryBodies) -> int:
         """Map an entry that was just read and verified, if it is on disk and there is room. Return its chunk count."""
         if index in self._maps or self.bytes >= self._bytes_max or not (record := self._stored.locate_record(index)):
+            return 0
+        if self._room.spare_bytes() <= 0:  # A map only saves time, and logins need that memory.
             return 0
         added = self._maps[index] = _EntryMap(payload, entry, record.identity)
         added.used_ms = self._now_ms()

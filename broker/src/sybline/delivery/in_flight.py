@@ -18,6 +18,7 @@ from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.vhosts import shares
 from sybline.util.memory_budget import MemoryBudget
+from sybline.util.memory_room import MemoryRoom
 
 LARGE_BYTES: Final = limits.LARGE_ANSWER_BYTES  # Smaller requests and responses are not counted.
 _Key = TypeVar("_Key")
@@ -191,7 +192,8 @@ def _adjust_count(counts: dict[_Key, int], key: _Key, change: int) -> None:
 class InFlightMemory:
     """A member's memory semaphores for receiving, replicating and sending messages."""
 
-    def __init__(self, budget: MemoryBudget = MemoryBudget()) -> None:  # noqa: B008 - it is immutable
+    def __init__(self, budget: MemoryBudget = MemoryBudget(), room: MemoryRoom | None = None) -> None:  # noqa: B008 - it is immutable
+        self.room = room or MemoryRoom()
         self.budget = budget
         receiving, replicating, sending = budget.receiving_bytes, budget.replicating_bytes, budget.sending_bytes
         self.receiving = ByteSemaphore(

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.clock import Clock
+from sybline.delivery.alarm_windows import AlarmWindows
 from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward_outcome
 from sybline.delivery.exchange_traffic import ExchangeTraffic
 from sybline.delivery.scheduler import LeaseScheduler, ready_counts_by_destination
@@ -36,6 +37,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.vhosts.names import QueueKey
+from sybline.util.memory_room import MemoryRoom
 
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _NAMES_MESSAGES: Final = (Ack, Nack, Reject, FreeUniqueKeys)
@@ -57,13 +59,17 @@ _Destination: TypeAlias = tuple[str, str] | tuple[str, str, bytes]
 class Multiplexer:
     """Batches the commands of this member's clients. It is the `CommandSource` of the log."""
 
-    def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock) -> None:
+    def __init__(
+        self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock, room: MemoryRoom | None = None
+    ) -> None:
         self._log = log
         self._machine = machine
         self._clock = clock
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
-        self.scheduler = LeaseScheduler(machine, log.now_ms, self.request_flush, self.submit)
+        self.room = room or MemoryRoom()
+        self.windows = AlarmWindows(log, machine, self.room)
+        self.scheduler = LeaseScheduler(machine, log.now_ms, self.request_flush, self.submit, self.windows)
         self.traffic = ExchangeTraffic()
         # The queues and the cost of a run, by virtual host and destination, since the flush.
         self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int]] = {}

@@ -15,6 +15,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.auth.tokens import new_consumer_id
+from sybline.delivery.alarm_windows import AlarmWindows
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.fair_share import YIELD_S, FairShare
 from sybline.delivery.takers import LeaseRequester, Takers
@@ -35,6 +36,7 @@ from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import Leased, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey, name_of
 
+_WINDOW_CHECK_MS: Final = 250
 _REFILL_SLACK_S: Final = 0.005  # Estimates of log time differ by about this much.
 
 
@@ -97,12 +99,14 @@ class LeaseScheduler:
         log_time_ms: Callable[[], int],
         request_flush: Callable[[], None],
         submit: Callable[[ConsumerCommand, OnOutcome], None],
+        windows: AlarmWindows,
     ) -> None:
         """`request_flush` and `submit` are those of the multiplexer."""
         self._machine = machine
         self._log_time_ms = log_time_ms
         self._request_flush = request_flush
         self._submit = submit
+        self._windows = windows
         self.process = new_consumer_id()[:PROCESS_BYTES]  # Identifies this member process in the log.
         self.consumers = 0  # The open consumers of all queues.
         self._demands: dict[QueueKey, _QueueConsumers] = {}
@@ -202,7 +206,10 @@ class LeaseScheduler:
         supply = machine.lease_scheduling_info(demand.queue)
         if supply is None or (
             supply.ready > demand.requested
-            and (not supply.is_throttled or self._flow_control_allowance(demand, machine) > 0)
+            and (
+                not (supply.is_throttled or self._windows.has_alarm())
+                or self._flow_control_allowance(demand, machine) > 0
+            )
         ):
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
@@ -211,11 +218,13 @@ class LeaseScheduler:
         self._announce_consumers_if_due(demand, supply.delivered, machine)
 
     def _flow_control_allowance(self, demand: _QueueConsumers, machine: StateMachine) -> int:
-        """Return how many more messages flow control lets this member ask for.
+        """Return how many more messages flow control and a memory alarm let this member ask for.
 
-        If the rate limit is exhausted, also set a timer to check again, because no log entry signals its refill.
+        If the rate limit or the alarm's window is used up, also set a timer, because no log entry signals a refill.
         """
         allowed, wait_ms = machine.allowed_deliveries(demand.queue, self._log_time_ms())
+        if (window := self._windows.allowance(demand.queue)) < allowed:
+            allowed, wait_ms = window, _WINDOW_CHECK_MS
         if wait_ms:
             loop = asyncio.get_running_loop()
             due_s = loop.time() + wait_ms / 1000
@@ -293,7 +302,7 @@ class LeaseScheduler:
             else:
                 ready = max(0, supply.ready - demand.requested)
                 available = ready + coming
-                if supply.is_throttled:
+                if supply.is_throttled or self._windows.has_alarm():
                     available = min(available, self._flow_control_allowance(demand, machine) + min(0, coming))
                 consumers = max(demand.consumers, demand.takers.count)
                 own = consumers, demand.takers.top_priority()

@@ -5,7 +5,7 @@ Members report their resource alarms to each other, and each member decides loca
 
 import math
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from sybline import limits
@@ -25,6 +25,11 @@ class ResourceAlarm:
 
     member: int
     resource: Resource
+    hides_memory: bool = field(default=False, compare=False)  # The member has a memory alarm beside that of its disk.
+
+    @property
+    def includes_memory(self) -> bool:
+        return self.hides_memory or self.resource is Resource.MEMORY
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,4 +139,5 @@ class ClusterAlarms:
         return None
 
     def _first_alarm_of(self, member: int) -> ResourceAlarm:
-        return ResourceAlarm(member, next(each for each in Resource if each in self._alarms[member]))
+        alarms = self._alarms[member]
+        return ResourceAlarm(member, next(each for each in Resource if each in alarms), len(alarms) > 1)

@@ -11,7 +11,7 @@ import shutil
 import time
 from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -105,13 +105,18 @@ class ResourceWatch:
         pressure: ClusterAlarms,
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
+        coming_bytes: Callable[[], int],
     ) -> None:
-        """`is_full` returns whether the log is out of disk space. `measured` gets the alarms after each measurement."""
+        """`is_full` returns whether the log is out of disk space. `measured` gets the alarms after each measurement.
+
+        `coming_bytes` returns the memory that the state will take without another publish, which counts as used.
+        """
         self._member = member
         self._directory = directory
         self._marks = marks
         self._pressure = pressure
         self._is_full = is_full
+        self._coming_bytes = coming_bytes
         self._measured = measured
         self._measuring: asyncio.Future[ResourceMeasurement] | None = None
         self._open_files_max = open_files_max()
@@ -207,7 +212,8 @@ class ResourceWatch:
             await asyncio.wait({self._measuring}, timeout=limits.RESOURCES_INTERVAL_S)
             if self._measuring.done():
                 measured, self._measuring = self._measuring.result(), None
-                return measured
+                used_bytes = measured.resident_bytes
+                return replace(measured, resident_bytes=used_bytes and used_bytes + self._coming_bytes())
         return ResourceMeasurement(None, 0, None, None, {Resource.DISK.value: "it does not respond"})
 
     def _is_disk_low(self, measured: ResourceMeasurement, *, was_low: bool) -> bool:

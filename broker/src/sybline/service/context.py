@@ -18,6 +18,7 @@ from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.memory_budget import largest_request_bytes
+from sybline.util.memory_room import MemoryRoom
 
 if TYPE_CHECKING:
     from sybline.auth.client_certificates import CertificateReader
@@ -163,6 +164,10 @@ class ApiContext:
     def vhost_name(self, number: int) -> str:
         """Return the name of a virtual host, which is empty once it is deleted."""
         return self.machine().vhost(number).name if number else self.default_vhost
+
+    @property
+    def room(self) -> MemoryRoom:
+        return self.in_flight.room
 
     @property
     def request_bytes_max(self) -> int:

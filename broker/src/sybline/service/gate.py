@@ -16,6 +16,7 @@ from sybline.service.call import VHOST_KEY, Call, HttpContext, Token
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
+from sybline.service.growth import fit_to_memory
 from sybline.service.identity_logins import JwtAndCertificateLogins
 from sybline.service.password_callers import PasswordAuthenticator
 from sybline.service.port_shares import VhostCallLimiter
@@ -47,7 +48,7 @@ class Gate:
         self._api_context = api_context
         self._log = api_context.log
         self._machine = api_context.machine
-        self.multiplexer = Multiplexer(api_context.log, api_context.machine, api_context.clock)
+        self.multiplexer = Multiplexer(api_context.log, api_context.machine, api_context.clock, api_context.room)
         self.publisher = MemberPublisher(
             self.multiplexer, api_context.log, api_context.machine, api_context.in_flight, api_context.clock
         )
@@ -188,6 +189,7 @@ class Gate:
             call.staged.append(command)
             return Done()
         vhost = self._api_context.vhost_name(call.caller.vhost)
+        command = fit_to_memory(self._api_context, self.multiplexer.windows, command)
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
             audit_change(call, command, reply, vhost, scan)

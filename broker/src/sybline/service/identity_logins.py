@@ -15,6 +15,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import CallError, call_error
+from sybline.service.growth import admit_session
 from sybline.state_machine.commands import (
     Caller,
     CloseSession,
@@ -208,6 +209,7 @@ class JwtAndCertificateLogins:
         return max(0, min(_FOREVER_MS, proof.login.expires_at_ms - self._api_context.clock.wall_ms()))
 
     async def _propose(self, call: Call, proof: VerifiedIdentity, command: OpenIdentitySession) -> Caller:
+        admit_session(self._api_context, command)
         reply = await self._log.propose(command, deadline_s=call.remaining_s())
         if isinstance(reply, Rejected):
             raise self.report_rejected_login(call, proof, reply)

@@ -27,7 +27,7 @@ class MemberServices:
         self.scanner = Scanner(api_context, scanned, self.streams)
         self.directory = ConsumerDirectory(api_context)
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
-        self.long_calls = LongLivedCalls(api_context.machine)
+        self.long_calls = LongLivedCalls(api_context.machine, api_context.room)
 
 
 def _build_body_reader(api_context: ApiContext, cache_bytes: int, map_bytes: int) -> BodyReader:

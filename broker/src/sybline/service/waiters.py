@@ -14,6 +14,7 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import call_error
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
+from sybline.util.memory_room import MemoryRoom
 
 _RETRY_AFTER_S: Final = 1.0
 
@@ -21,7 +22,8 @@ _RETRY_AFTER_S: Final = 1.0
 class LongLivedCalls:
     """The open streaming RPCs and long polls of this member."""
 
-    def __init__(self, machine: Callable[[], StateMachine]) -> None:
+    def __init__(self, machine: Callable[[], StateMachine], room: MemoryRoom) -> None:
+        self._room = room
         self._counts = VhostResourceCounts("streaming RPCs and long polls", machine)
         self._endings: set[Callable[[], None]] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
@@ -33,6 +35,7 @@ class LongLivedCalls:
 
         Raises:
             CallError: this member, this user or its virtual host has too many open calls.
+            Overloaded: this member has no memory for another.
         """
         user, vhost = caller.account, caller.vhost
         if (rejected := self._counts.check_share(vhost, limits.LONG_CALLS_MAX)) is not None:
@@ -43,6 +46,7 @@ class LongLivedCalls:
             text = "limit reached: {} open streaming RPCs and waiting calls on this member, {} of them of user {}"
             values = (len(self._endings), self._open[user], user)
             raise call_error("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_RETRY_AFTER_S)
+        self._room.admit("streaming RPCs and long polls")
         self._endings.add(end)
         self._open[user] += 1
         self._counts.add(vhost, 1)

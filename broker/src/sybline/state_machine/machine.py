@@ -29,6 +29,7 @@ from sybline.state_machine.queues.routing import exchange_admin
 from sybline.state_machine.queues.scanning import ScanReads
 from sybline.state_machine.reads.accounts import AccountReads
 from sybline.state_machine.reads.delivery import DeliveryReads
+from sybline.state_machine.reads.growth import GrowthReads
 from sybline.state_machine.reads.inspection import InspectionReads
 from sybline.state_machine.reads.order import OrderReads
 from sybline.state_machine.reads.results import MessagesInLog
@@ -208,6 +209,7 @@ class StateMachine(
     InspectionReads,
     StatisticsReads,
     OrderReads,
+    GrowthReads,
     AccountReads,
     SubscriptionReads,
     StreamReads,
@@ -281,6 +283,10 @@ class StateMachine(
         """Dry-run one part of a batch of configuration changes at this log time, and return its rejection or None."""
         decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
         return decided if isinstance(decided, Rejected) else None
+
+    def would_change(self, command: commands.AnyCommand) -> bool:
+        """Return whether a command would be accepted now, and is not already as requested."""
+        return callable(_decide(self._state, Meta(self._state.index + 1, 0, self._state.now_ms), command))
 
     def preview_changes(self, batch: commands.ChangeBatch, now_ms: int, grace_ms: int) -> ChangePreview:
         """Preview the effect of a validated batch of configuration changes at this log time, without applying it."""

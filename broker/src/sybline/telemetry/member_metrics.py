@@ -273,7 +273,11 @@ _OF_RESOURCES: Final[tuple[tuple[Family, Callable[[ResourceUse], int]], ...]] = 
         lambda use: use.disk_low_mark_bytes,
     ),
     (
-        Family("sybline_memory_used_bytes", "gauge", "Memory that counts towards the memory watermark."),
+        Family(
+            "sybline_memory_used_bytes",
+            "gauge",
+            "Memory that counts towards the memory watermark, with what pending delays and TTLs will add.",
+        ),
         lambda use: use.memory_used_bytes,
     ),
     (

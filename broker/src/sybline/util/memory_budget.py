@@ -15,7 +15,7 @@ IDLE_BYTES: Final = 56 * limits.MIB  # The memory of an idle member, without its
 MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpreter and its libraries.
 # The spare memory under a limit of 1 GiB. From here on, every buffer has its full size.
 FULL_SPARE_BYTES: Final = int(1024 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
-_SPARE_BYTES_PER_HASH: Final = 64 * limits.MIB  # scrypt takes half of this.
+_SPARE_BYTES_PER_HASH: Final = 2 * limits.PASSWORD_HASH_BYTES
 _UNREAD_BYTES_MIN: Final = 64 * limits.KIB  # The initial window of HTTP/2.
 _GRPC_SLICE_BYTES: Final = 64 * limits.KIB  # gRPC receives a large message in buffers of this size.
 
@@ -99,7 +99,7 @@ class MemoryBudget:
 
     @property
     def max_concurrent_hashes(self) -> int:
-        """Return how many passwords are hashed concurrently."""
+        """Return how many passwords are hashed concurrently, as long as `MemoryRoom` has room for them."""
         return min(limits.PASSWORD_HASHES_AT_ONCE, max(1, self.spare_bytes // _SPARE_BYTES_PER_HASH))
 
     def _scale(self, full: int, least: int) -> int:

@@ -25,12 +25,19 @@ class DeliveryReads:
     _state: State
 
     def has_leasable_messages(
-        self, queue: QueueKey, consumer: bytes, now_ms: int | None = None, *, is_repeated: bool = False
+        self,
+        queue: QueueKey,
+        consumer: bytes,
+        now_ms: int | None = None,
+        *,
+        is_repeated: bool = False,
+        is_held: bool = False,
     ) -> bool | None:
         """Return whether a lease command could lease or renew anything (Q-8), or None if the queue is unknown.
 
         `now_ms` is this member's estimate of log time. Without it, messages that the consumer has just nacked and may
         not get again yet (N-6) also count as leasable. For `is_repeated`, see `LeaseMessages`.
+        With `is_held`, the member allows no new lease.
         """
         found = self._state.queues.get(queue)
         if found is None:
@@ -39,7 +46,9 @@ class DeliveryReads:
         can_renew = is_repeated or self._state.version < versions.FETCH_RETURNS_NEW
         renews = can_renew and holding is not None and holding.messages > 0
         at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
-        if throttle is not None and not throttle.allowed_deliveries(found.options, found.leased.messages, at_ms):
+        if is_held or (
+            throttle is not None and not throttle.allowed_deliveries(found.options, found.leased.messages, at_ms)
+        ):
             return renews or subscriptions.must_log_fetch(found, at_ms)
         if renews or found.fresh.messages > 0 or (found.turns is not None and found.turns.deliverable):
             return True

@@ -13,6 +13,7 @@ from sybline.api.engines.interface import Listener
 from sybline.api.engines.nghttp2.connection import Connection
 from sybline.api.engines.nghttp2.library import read_version
 from sybline.api.engines.nghttp2.shared import PortState
+from sybline.errors import Overloaded
 from sybline.util.acceptor import CLIENT_BACKLOG, EVERY_ADDRESS, Acceptor, listen
 
 log = structlog.get_logger(__name__)
@@ -76,7 +77,11 @@ class Nghttp2Engine:
             accepted.close()
             return
         try:
+            listener.room.admit("gRPC connections")
             tls = None if listener.credentials is None else listener.credentials.context()
+        except Overloaded:  # The client tries another member.
+            accepted.close()
+            return
         except OSError as error:  # New material is loaded through a file descriptor, and none may be left.
             _log_failure(error)
             accepted.close()

@@ -10,7 +10,7 @@ DELIVERY_LIMIT: Final = "delivery_limit"
 DISCARDED: Final = "discarded"
 EXPIRED: Final = "expired"
 OVERFLOW: Final = "overflow"
-_BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
+BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
 Route: TypeAlias = tuple[str, str]  # An exchange and a routing key.
 
 
@@ -61,7 +61,7 @@ class DeadLetterInfo(Stored, frozen=True):
         """
         history = self.history()
         for death in history:
-            if death.reason in _BY_CONSUMER:
+            if death.reason in BY_CONSUMER:
                 return False
             if death.queue == target:
                 return True

@@ -205,6 +205,10 @@ class KeyTable:
         """The key behind the last row, or 0 if there is none."""
         return int(self._chunks[-1].columns[0][-1] + self._chunks[-1].columns[1][-1]) if self._chunks else 0
 
+    def count_rows(self) -> int:
+        """Return the number of rows."""
+        return sum([len(each.columns[0]) for each in self._chunks])
+
     def _find(self, key: int) -> tuple[int, int] | None:
         """Return the chunk and the index of the first row that ends after `key`."""
         if not self._chunks:

@@ -1,0 +1,50 @@
+"""Read-only queries of how the state can grow without a publish (Z-8)."""
+
+from typing import Final, NamedTuple
+
+from sybline.state_machine.queues.dead_lettering.deaths import BY_CONSUMER
+from sybline.state_machine.queues.structures.key_table import KeyTable
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import QueueKey
+
+_MOVE_BYTES: Final = 34  # The record of a moved message.
+
+
+class DeliveryResults(NamedTuple):
+    """What became of a queue's deliveries. Requeued messages are in neither count, because they are delivered first."""
+
+    number: int  # Of the queue.
+    acked: int
+    not_acked: int  # They are unacked or wait for a retry, or consumers have made dead letters of them.
+
+
+class GrowthReads:
+    """Mixed into `StateMachine`."""
+
+    _state: State
+
+    def delivery_results(self, queue: QueueKey) -> DeliveryResults | None:
+        """Return what became of a queue's deliveries, or None if it is unknown."""
+        if (found := self._state.queues.get(queue)) is None:
+            return None
+        counters = found.read_only_counters
+        dead = found.parked.messages + sum([counters.dead_lettered.get(reason, 0) for reason in BY_CONSUMER])
+        return DeliveryResults(found.number, counters.settled, found.leased.messages + found.delayed.messages + dead)
+
+    def count_queues_with_messages(self) -> int:
+        """Return how many queues are not empty."""
+        return sum([queue.total > 0 for queue in self._state.queues.values()])
+
+    def timer_growth_bytes(self) -> int:
+        """Return the memory that ticks will add as delays end and TTLs make dead letters. Nothing can stop them."""
+        moves = 0
+        for queue in self._state.queues.values():
+            if (tables := queue.marked) is not None:
+                moves += _count_batched(tables.schedule)
+                moves += _count_batched(tables.expiries) if queue.has_dead_letter_target else 0
+        return moves * _MOVE_BYTES
+
+
+def _count_batched(table: KeyTable) -> int:
+    """Return the messages that share a row with an earlier one. A row frees about as much as one move takes."""
+    return table.messages and table.messages - table.count_rows()
