@@ -14,7 +14,8 @@ from sybline.cli.main import main
 from sybline.definitions.admin_reset import AdminReset
 from sybline.errors import SyblineError
 from sybline.state_machine import versions
-from sybline.state_machine.commands import AssignRole
+from sybline.state_machine.commands import AssignRole, CreateRole, CreateUser, DeleteRole, Permission
+from sybline.state_machine.replies import Done
 from tests.support.api_server import Api, serving_api
 from tests.support.client import logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
@@ -66,6 +67,47 @@ async def test_any_user_becomes_an_unrestricted_administrator(api: Api, tmp_path
     await may_log_in(api, user, "new")
 
 
+def deny_to_the_administrator(api: Api, *actions: str) -> None:
+    """Assign a role for each action, with the action's name."""
+    for action in actions:
+        assert api.log.apply(CreateRole(api.admin, action, "{}", (Permission(action, (), ("*",)),))) == Done()
+        assert api.log.apply(AssignRole(api.admin, ADMIN, action)) == Done()
+
+
+@pytest.mark.parametrize("user", [ADMIN, "missing", "clerk"])
+@pytest.mark.parametrize("denied", ["CreateUser ChangePassword", "AssignRole", "DeleteUser", "CreateUser AssignRole"])
+async def test_denying_roles_of_the_only_administrator_do_not_prevent_a_reset(
+    api: Api, tmp_path: Path, user: str, denied: str
+) -> None:
+    await api.add_user("clerk")
+    deny_to_the_administrator(api, *denied.split())
+    before = roles(api)
+    await watch(api, request(tmp_path / "reset", user)).check()
+    assert roles(api) == {**before, user: {"ROOT"}}
+    assert not (tmp_path / "reset").exists()
+    await may_log_in(api, user, "new")
+
+
+async def test_withdrawn_reset_restores_the_lifted_roles_that_still_exist(
+    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    propose = api.log.propose
+
+    async def fail_to_create(command: object, **options: float) -> object:
+        if isinstance(command, CreateUser):
+            raise SyblineError("no leader")
+        return await propose(command, **options)
+
+    deny_to_the_administrator(api, "ChangePassword", "CreateUser")
+    monkeypatch.setattr(api.log, "propose", fail_to_create)
+    reset = watch(api, request(tmp_path / "reset", "rescue"))
+    await reset.check()
+    assert api.log.apply(DeleteRole(api.admin, "ChangePassword")) == Done()
+    (tmp_path / "reset").unlink()
+    await reset.check()
+    assert roles(api) == {ADMIN: {"ROOT", "CreateUser"}}
+
+
 async def test_a_file_that_stays_is_carried_out_once(api: Api, tmp_path: Path) -> None:
     """A mounted Secret cannot be deleted, and every member reads it."""
     first = watch(api, tmp_path / "mounted")
@@ -109,7 +151,7 @@ async def test_invalid_request_is_logged_once_and_changes_nothing(api: Api, tmp_
 
 def command(directory: Path, timeout_s: float) -> list[str]:
     (directory / "password").write_text("new\n")
-    settings = ["--set", "development=true", "--set", f"member.data_dir={directory}"]
+    settings = ["--set", f"admin.password_file={directory}/lost", "--set", f"member.data_dir={directory}"]
     return ["reset-admin", *settings, f"--new-password-file={directory}/password", f"--timeout={timeout_s}"]
 
 
@@ -120,6 +162,11 @@ async def test_command_waits_until_the_member_has_reset_the_password(api: Api, t
     finally:
         following.cancel()
     await may_log_in(api, "rescue", "new")
+
+
+def test_command_rejects_a_misspelled_setting(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([*command(tmp_path, 0.1), "--set", "admin.usernam=rescue"]) == 2
+    assert "admin.usernam" in capsys.readouterr().err
 
 
 def test_command_withdraws_a_request_that_no_member_takes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -76,6 +76,7 @@ class Source:
     file: Path | None
     environment: Mapping[str, str] = field(repr=False)  # It may contain secrets.
     overrides: Mapping[str, str]
+    is_partial: bool = False  # See `load_settings`.
 
     def read(self) -> ConfigContents:
         """Return the current contents of the files.
@@ -121,16 +122,22 @@ class LoadedSettings:
 
 
 def load_settings(
-    path: Path | None, environment: Mapping[str, str], overrides: Mapping[str, str] | None = None
+    path: Path | None,
+    environment: Mapping[str, str],
+    overrides: Mapping[str, str] | None = None,
+    *,
+    is_partial: bool = False,
 ) -> LoadedSettings:
     """Return the settings of a member. Without `path`, SYBLINE_CONFIG names the file.
+
+    With `is_partial`, they need not suffice to start a member: no secret file is read, and each key is validated alone.
 
     Raises:
         ConfigError: the settings are invalid. It lists every problem.
     """
     written = str(path or environment.get(CONFIG_VARIABLE, ""))
     path = trim_path(written) if trim(written) else None
-    source = Source(path, environment, overrides or {})
+    source = Source(path, environment, overrides or {}, is_partial)
     if path is None:
         return source.load(ConfigContents())
     try:
@@ -191,8 +198,9 @@ def _merge_and_validate(source: Source, content: ConfigContents, file: SourceVal
         for key, each in given.items()
         if KEYS[key].is_secret and each.untrimmed
     }
-    settings, unreadable, found = _read_secret_files(settings, given, earlier_secrets)
-    problems += [*found, *([] if file.is_unread else _find_conflicts(settings, given, wrong | unreadable))]
+    if not source.is_partial:
+        settings, unreadable, found = _read_secret_files(settings, given, earlier_secrets)
+        problems += [*found, *([] if file.is_unread else _find_conflicts(settings, given, wrong | unreadable))]
     warnings = (
         *file.warnings,
         *original.warnings,

@@ -15,7 +15,7 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import new_token
 from sybline.config.settings import Settings
 from sybline.definitions.model import InvalidDefinitions
-from sybline.definitions.root_session import root_session
+from sybline.definitions.root_session import choose_root_user, may_create_administrators, root_session
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.audit import audit_reset
@@ -24,7 +24,7 @@ from sybline.service.validation import check_password, check_user_name
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.commands import AnyCommand, AssignRole, Caller, CreateUser, SetPassword, UnassignRole
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import Rejected
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.text import trim
 
@@ -39,6 +39,12 @@ class ResetRequest(msgspec.Struct, frozen=True):
 
     username: str
     password: str
+
+
+class _ChangeRejected(SyblineError):
+    def __init__(self, command: AnyCommand, reason: Reason) -> None:
+        super().__init__(f"{type(command).__name__} was rejected: {reason.value}")
+        self.reason = reason
 
 
 def reset_file_of(settings: Settings) -> Path:
@@ -64,6 +70,7 @@ class AdminReset:
         self._file = file
         self._handled = b""  # A mounted Secret cannot be deleted, and a rejected request stays for its author to see.
         self._problem = ""
+        self._lifted: list[tuple[str, str]] = []  # Other users, and the roles that they have to get back.
 
     async def follow(self) -> None:
         """Poll the file. Never returns."""
@@ -78,7 +85,10 @@ class AdminReset:
             content = await asyncio.to_thread(_read, path)
             if content and content != self._handled:
                 await self._reset(msgspec.json.decode(content, type=ResetRequest))
+                await self._restore_roles()
                 await asyncio.to_thread(_delete_if_unchanged, path, content)
+            else:
+                await self._restore_roles()  # A request may be withdrawn when it is half done.
         except (msgspec.DecodeError, UnicodeDecodeError, CallError, InvalidDefinitions) as error:
             self._report(path, error.text if isinstance(error, CallError) else str(error))
         except (OSError, SyblineError) as error:
@@ -103,6 +113,7 @@ class AdminReset:
             return
         if (owner := self._machine().user_owner(name)) is not None:
             raise InvalidDefinitions(f"user {name} is managed by {owner.name}; name another user")
+        await self._lift_denying_roles(name)
         # The password comes before the roles, so that the holder of the old one gains nothing.
         if (roles := self._roles_of(name)) is None:
             await self._change(partial(CreateUser, username=name, password=hashed))
@@ -113,13 +124,33 @@ class AdminReset:
         if ROOT not in (roles or ()):
             await self._change(partial(AssignRole, username=name, role=ROOT))
 
+    async def _lift_denying_roles(self, name: str) -> None:
+        """Unassign roles of the acting user until it may reset `name`. It gains nothing, since it could do that too."""
+        acting = choose_root_user(self._machine())
+        for role in sorted((self._roles_of(acting) or set()) - {ROOT}):
+            if may_create_administrators(self._machine(), acting):
+                return
+            if acting != name and (acting, role) not in self._lifted:
+                self._lifted.append((acting, role))  # First, because a change that times out may still be applied.
+            await self._change(partial(UnassignRole, username=acting, role=role))
+
+    async def _restore_roles(self) -> None:
+        while self._lifted:
+            user, role = self._lifted[0]
+            try:
+                await self._change(partial(AssignRole, username=user, role=role))
+            except _ChangeRejected as error:
+                if error.reason not in (Reason.USER_NOT_FOUND, Reason.ROLE_NOT_FOUND):
+                    raise
+            del self._lifted[0]
+
     async def _change(self, build: Callable[[Caller], AnyCommand]) -> None:
         """Make a change in a session of its own, because a new password ends the sessions of its user."""
         async with root_session(self._cluster, self._machine(), new_token()) as caller:
             command = build(caller)
             reply = await self._cluster.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             if isinstance(reply, Rejected):  # Another member may be carrying out the same request, so it is retried.
-                raise SyblineError(f"{type(command).__name__} was rejected: {reply.reason.value}")
+                raise _ChangeRejected(command, reply.reason)
             audit_reset(command)
 
     async def _is_in_effect(self, name: str, password: str) -> bool:

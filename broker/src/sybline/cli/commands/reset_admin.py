@@ -16,7 +16,6 @@ from sybline.cli.arguments import (
     UsageError,
     add_command,
     add_settings_arguments,
-    load_settings_or_raise,
     print_diagnostics,
     seconds,
 )
@@ -93,7 +92,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _build_request(arguments: argparse.Namespace) -> tuple[Path, str, bytes]:
     import msgspec
 
-    from sybline.config import ConfigError
+    from sybline.config import ConfigError, load_settings
     from sybline.definitions.admin_reset import ResetRequest, reset_file_of
 
     if arguments.config is None and OPERATOR_CONFIG.exists():
@@ -101,7 +100,8 @@ def _build_request(arguments: argparse.Namespace) -> tuple[Path, str, bytes]:
     if arguments.user:
         arguments.set.append(("admin.username", arguments.user))  # The settings validate the name.
     try:
-        settings = load_settings_or_raise(arguments).settings
+        # The file of the password may be what was lost.
+        settings = load_settings(arguments.config, os.environ, dict(arguments.set), is_partial=True).settings
     except ConfigError as error:
         raise UsageError("; ".join(error.problems)) from error
     path, name, file = reset_file_of(settings), settings.admin.username, arguments.new_password_file
