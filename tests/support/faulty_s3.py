@@ -6,6 +6,7 @@ import http.server
 import ssl
 import threading
 import time
+import zlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from email.message import Message
@@ -47,6 +48,7 @@ class FaultyS3(StubServer):
         self.modified: dict[str, str] = {}
         self.archived: set[str] = set()
         self.is_locked = False  # Nothing is overwritten or deleted.
+        self.is_directory_bucket = False  # It lists only whole folders, and rejects Content-MD5.
         self.requests: list[Request] = []
         self.fault: Callable[[Request], str | int | None] = lambda _: None  # One of the above, a status or a code.
 
@@ -105,7 +107,13 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     do_GET = do_PUT = do_POST = do_DELETE = _serve
 
     def _put(self, key: str, data: bytes) -> None:
-        if base64.b64decode(self.headers["content-md5"]) != hashlib.md5(data, usedforsecurity=False).digest():
+        header, checksum = "content-md5", hashlib.md5(data, usedforsecurity=False).digest()
+        if self.server.is_directory_bucket:
+            if header in self.headers:
+                self._fail(501, "NotImplemented")
+                return
+            header, checksum = "x-amz-checksum-crc32", zlib.crc32(data).to_bytes(4, "big")
+        if base64.b64decode(self.headers[header]) != checksum:
             self._fail(400, "BadDigest")
             return
         self.server.modified[key] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
@@ -128,6 +136,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def _list(self, query: dict[str, str]) -> None:
         objects, prefix, after = self.server.objects.copy(), query["prefix"], query.get("continuation-token", "")
+        if self.server.is_directory_bucket and not prefix.endswith("/"):
+            self._fail(400, "InvalidRequest")
+            return
         keys = sorted(key for key in objects if key.startswith(prefix) and key > after)
         page = keys[:KEYS_PER_PAGE]
         rows = (

@@ -14,6 +14,7 @@ from sybline.backup.repository import Repository
 from sybline.backup.retries import RetryingStore
 from sybline.backup.s3 import S3Store
 from sybline.backup.store import BackupError, ObjectStore
+from sybline.backup.stored_chunks import StoredChunks
 from tests.support import s3_server
 from tests.support.certificates import Authority, write_material
 from tests.support.faulty_s3 import CUT, FLIP, RESET, ROLE_KEY_ID, ROLE_TOKEN, FaultyS3
@@ -56,6 +57,23 @@ def test_truncated_listing_and_corrupted_upload_are_retried(server: FaultyS3) ->
     store.put("chunks/one", DATA)
     assert list(store.list_objects("chunks")) == ["chunks/one"]
     assert server.objects == {"orders/chunks/one": DATA}
+
+
+def test_directory_bucket_is_written_and_listed_after_one_rejection_of_each(server: FaultyS3) -> None:
+    store, server.is_directory_bucket = connect(server), True
+    for name in ("backup", "prune"):
+        store.put(f"locks/{name}-1", b"held")
+    for name in ("backup", "prune"):
+        assert list(store.list_objects("locks", f"{name}-")) == [f"locks/{name}-1"]
+    assert [each.method for each in server.requests] == ["PUT"] * 3 + ["GET"] * 3
+
+
+@pytest.mark.parametrize("is_directory_bucket", [False, True])
+def test_chunks_are_looked_up_singly_only_where_that_is_cheap(server: FaultyS3, is_directory_bucket: bool) -> None:
+    store, uid, server.is_directory_bucket = connect(server), "a" * 16, is_directory_bucket
+    for number in range(20):  # All are in the sample, so the store seems to have thousands.
+        store.put(f"chunks/{uid}/a5{number:062x}", b"chunk")
+    assert StoredChunks(Repository(store), uid, expected=1).is_listed == is_directory_bucket
 
 
 def test_all_backups_are_listed_even_if_one_manifest_cannot_be_downloaded(server: FaultyS3) -> None:

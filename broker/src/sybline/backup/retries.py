@@ -40,6 +40,9 @@ class RetryingStore(ObjectStore):
     def list_objects(self, folder: str, prefix: str = "") -> dict[str, ObjectInfo]:
         return self._retry("list", lambda: self._store.list_objects(folder, prefix))
 
+    def lists_only_folders(self) -> bool:
+        return self._store.lists_only_folders()
+
     def _retry(self, kind: str, request: Callable[[], T]) -> T:
         ends_s, delay_s = None, _FIRST_DELAY_S
         while True:

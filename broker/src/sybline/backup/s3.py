@@ -4,6 +4,7 @@ import base64
 import contextlib
 import hashlib
 import os
+import zlib
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -65,6 +66,8 @@ class S3Store(ObjectStore):
         self._prefix = "".join(f"{part}/" for part in prefix.split("/") if part)
         self.location = f"{SCHEME}{self._bucket}/{self._prefix}".rstrip("/")
         self._secrets: tuple[str | None, ...] = ()
+        # The limits of directory buckets (S3 Express) show in responses, whatever name or gateway leads to them.
+        self._lists_only_folders = self._rejects_md5 = False
         normalize_aws_variables(os.environ)
         attempts = {} if "AWS_MAX_ATTEMPTS" in os.environ else {"total_max_attempts": _ATTEMPTS}
         config = Config(
@@ -95,9 +98,8 @@ class S3Store(ObjectStore):
         return client
 
     def put(self, key: str, data: bytes) -> None:
-        md5 = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
         try:
-            self._client.put_object(**self._bucket_and_key(key), Body=data, ContentMD5=md5)
+            self._put_with_checksum(key, data)
         except _ERRORS as error:
             kind = _error_class_for(error, WriteFailed if isinstance(error, ClientError) else BackupError)
             if _http_status(error) == HTTPStatus.INTERNAL_SERVER_ERROR:  # A full SeaweedFS responds so.
@@ -105,6 +107,19 @@ class S3Store(ObjectStore):
             # A bucket that forbids overwriting rejects the retry of a write whose response was lost.
             if not (issubclass(kind, WriteFailed) and self._has_content(key, data)):
                 raise kind(self._describe_failure("write", key, error)) from None
+
+    def _put_with_checksum(self, key: str, data: bytes) -> None:
+        if not self._rejects_md5:
+            md5 = base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+            try:
+                self._client.put_object(**self._bucket_and_key(key), Body=data, ContentMD5=md5)
+                return
+            except ClientError as error:
+                if _error_code(error) != "NotImplemented":
+                    raise
+        crc32 = base64.b64encode(zlib.crc32(data).to_bytes(4)).decode()
+        self._client.put_object(**self._bucket_and_key(key), Body=data, ChecksumCRC32=crc32)
+        self._rejects_md5 = True
 
     def _has_content(self, key: str, data: bytes) -> bool:
         try:
@@ -155,19 +170,30 @@ class S3Store(ObjectStore):
                 raise _error_class_for(error)(self._describe_failure("delete", key, error)) from None
 
     def list_objects(self, folder: str, prefix: str = "") -> dict[str, ObjectInfo]:
+        whole = f"{self._prefix}{folder}/"
         try:
-            pages = self._client.get_paginator("list_objects_v2").paginate(
-                Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/{prefix}"
-            )
-            return {
-                each["Key"].removeprefix(self._prefix): ObjectInfo(
-                    each["Size"], each["LastModified"].timestamp(), each.get("StorageClass") in _ARCHIVE_CLASSES
-                )
-                for page in pages
-                for each in page.get("Contents", ())
-            }
+            return self._list(whole if self._lists_only_folders else whole + prefix, kept=whole + prefix)
         except _ERRORS as error:
-            raise _error_class_for(error)(self._describe_failure("list", folder, error)) from None
+            if not prefix or _error_code(error) != "InvalidRequest":
+                raise _error_class_for(error)(self._describe_failure("list", folder, error)) from None
+        found = self.list_objects(folder)
+        self._lists_only_folders = True
+        return {key: info for key, info in found.items() if key.startswith(f"{folder}/{prefix}")}
+
+    def lists_only_folders(self) -> bool:
+        return self._lists_only_folders
+
+    def _list(self, requested: str, *, kept: str) -> dict[str, ObjectInfo]:
+        """Request the keys with one prefix, and return those that also have another."""
+        pages = self._client.get_paginator("list_objects_v2").paginate(Bucket=self._bucket, Prefix=requested)
+        return {
+            each["Key"].removeprefix(self._prefix): ObjectInfo(
+                each["Size"], each["LastModified"].timestamp(), each.get("StorageClass") in _ARCHIVE_CLASSES
+            )
+            for page in pages
+            for each in page.get("Contents", ())
+            if each["Key"].startswith(kept)
+        }
 
     def _bucket_and_key(self, key: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + key}

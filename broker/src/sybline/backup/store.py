@@ -72,6 +72,10 @@ class ObjectStore(Protocol):
     def list_objects(self, folder: str, prefix: str = "") -> dict[str, ObjectInfo]:
         """Return the objects below a folder whose names there begin with `prefix`, by key."""
 
+    def lists_only_folders(self) -> bool:
+        """Return whether a listing with a prefix has turned out to cost as much as that of its whole folder."""
+        return False
+
 
 class DirectoryStore(ObjectStore):
     """An object store in a directory, where each key is a relative path."""

@@ -18,7 +18,7 @@ class StoredChunks:
         self._repository = repository
         self._cluster_uid = cluster_uid
         estimate = len(repository.chunks(cluster_uid, _SAMPLE_PREFIX)) * 16 ** len(_SAMPLE_PREFIX)
-        self.is_listed = estimate <= max(expected, 2) * _OBJECTS_PER_LISTING
+        self.is_listed = repository.store.lists_only_folders() or estimate <= max(expected, 2) * _OBJECTS_PER_LISTING
         self._known: dict[str, ObjectInfo | None] = {}
         if self.is_listed:
             self._known |= repository.chunks(cluster_uid)
