@@ -25,6 +25,12 @@ KUBECTL = """#!/bin/sh
 here=$(dirname "$0"); echo "$*" >>"$here/calls"
 while [ "${1#-}" != "$1" ]; do shift 2; done
 [ ! -e "$here/forbidden-$1" ] || { echo 'Error from server (Forbidden): User "ann" cannot '"$1" >&2; exit 1; }
+# As with kubectl 1.29, and a Deployment that appears only after the first poll.
+case "$*" in
+  *--for=create*) echo 'error: unrecognized condition: "create"' >&2; exit 1 ;;
+  "get deployment "*--ignore-not-found*) [ -e "$here/polled" ] || exec touch "$here/polled"; touch "$here/deployed" ;;
+  wait*deployment/*) [ -e "$here/deployed" ] || { echo 'Error from server (NotFound)' >&2; exit 1; } ;;
+esac
 case $1 in
   exec) while [ "$1" != -- ]; do shift; done; shift; [ "$1" = python3 ] && echo a_metric 1 || "$@" ;;
   get) case "$*" in *part-of*) false ;; *) cat "$here/${2%%.*}.json" 2>/dev/null ;; esac || echo '{"items": []}' ;;

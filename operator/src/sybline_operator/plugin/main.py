@@ -5,6 +5,7 @@ import base64
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -35,6 +36,7 @@ _KUBECTL_FLAGS: Final = ("-n", "--namespace", "--context", "--kubeconfig", "--cl
 _STORE_COMMANDS: Final = ("list", "verify", "delete", "prune", "pin", "unpin")
 _CONSOLE_PORT: Final = 8080
 _CONSOLE_START_S: Final = 180
+_POLL_S: Final = 1.0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -98,6 +100,17 @@ def _run(cluster: Cluster, command: str, rest: list[str]) -> int:
     return cluster.kubectl.attach(cluster.choose_member(), BROKER, [command, *rest])
 
 
+def _wait_for_deployment(kubectl: Kubectl, name: str) -> None:
+    """Wait until a Deployment exists and is available. `wait --for=create` would need kubectl 1.31."""
+    ends_s = time.monotonic() + _CONSOLE_START_S
+    while not kubectl.run("get", "deployment", name, "--ignore-not-found", "--output=name"):
+        if time.monotonic() >= ends_s:
+            raise PluginError(f"the operator has not created the Deployment {name} within {_CONSOLE_START_S} s")
+        time.sleep(_POLL_S)
+    arguments = ("--for=condition=Available", f"deployment/{name}", f"--timeout={_CONSOLE_START_S}s")
+    kubectl.run("wait", *arguments, timeout_s=_CONSOLE_START_S + CALL_S)
+
+
 def _forward_console(cluster: Cluster, port: int) -> int:
     kubectl, names, spec = cluster.kubectl, cluster.names, cluster.body["spec"]
     if spec.get("hibernate"):
@@ -106,9 +119,7 @@ def _forward_console(cluster: Cluster, port: int) -> int:
         raise PluginError(f"the console of {names.cluster} is off: set spec.console.enabled to true")
     data = kubectl.get("secret", names.admin_secret).get("data", {})
     user, password = (base64.b64decode(data.get(key, "")).decode(errors="replace") for key in ("username", "password"))
-    for awaited in ("create", "condition=Available"):
-        arguments = (f"--for={awaited}", f"deployment/{names.console}", f"--timeout={_CONSOLE_START_S}s")
-        kubectl.run("wait", *arguments, timeout_s=_CONSOLE_START_S + CALL_S)
+    _wait_for_deployment(kubectl, names.console)
     command = kubectl.command("port-forward", f"service/{names.console}", f"{port}:http")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:  # noqa: S603 - the user's own kubectl
         assert process.stdout is not None
