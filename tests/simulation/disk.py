@@ -41,13 +41,13 @@ DAMAGE_ERRNOS = tuple(
         "EUCLEAN",
         "ESTALE",
         "EREMOTEIO",
-        "ETIMEDOUT",
-        "ENOLINK",
+        "EFBIG",
+        "EOVERFLOW",
         "ELOOP",
     )
     if hasattr(errno, name)
 )
-PROCESS_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES)
+PROCESS_ERRNOS = (errno.EMFILE, errno.ETIMEDOUT, errno.ENOMEM, errno.EACCES)
 
 
 class Crashed(BaseException):

@@ -5,12 +5,20 @@ import errno
 from collections.abc import Iterator
 from pathlib import Path
 
+# The path to a network volume is interrupted. Its files are intact when it returns.
+UNREACHABLE_VOLUME = frozenset(
+    {
+        *(errno.ETIMEDOUT, errno.ENOLINK, errno.ENOTCONN, errno.ECONNABORTED, errno.ECONNREFUSED, errno.ECONNRESET),
+        *(errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETDOWN, errno.ENETUNREACH),
+    }
+)
 # File systems and drivers report bad sectors and inodes with many errnos, such as EIO, ENODATA, EILSEQ, EBADMSG and
 # EUCLEAN. So this lists the others, which say nothing about a file's content: they concern the process or the mount.
 _NOT_DAMAGE = frozenset(
     {
         *(errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN, errno.EINTR, errno.EBADF),
         *(errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EDQUOT),
+        *UNREACHABLE_VOLUME,
         None,
     }
 )

@@ -17,6 +17,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage import copy_on_write
 from sybline.storage.errors import (
+    UNREACHABLE_VOLUME,
     CorruptData,
     DirectoryInUse,
     check_format_version,
@@ -285,7 +286,8 @@ class _UncachedFiles(RealFiles):
 
 def is_disk_error(error: OSError) -> bool:
     """Return whether an error calls for a check of the disk."""
-    is_of_a_file = error.filename is not None and is_damage(error) and not isinstance(error, FileNotFoundError)
+    is_fault = is_damage(error) or error.errno in UNREACHABLE_VOLUME
+    is_of_a_file = error.filename is not None and is_fault and not isinstance(error, FileNotFoundError)
     return is_of_a_file or error.errno in (*NO_SPACE, errno.EIO, errno.EROFS)
 
 

@@ -173,7 +173,7 @@ def test_member_with_an_unreadable_file_catches_up_by_snapshot(call):
     assert member.installs
 
 
-@pytest.mark.parametrize("number", PROCESS_ERRNOS)
+@pytest.mark.parametrize("number", [*PROCESS_ERRNOS, errno.ENFILE, errno.ENOTCONN])
 @pytest.mark.parametrize("kind", ["segment", "VOTE"])
 def test_scrub_that_skips_a_file_is_not_complete(kind, number):
     assert not is_damage(OSError(number, ""))
