@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from structlog.testing import capture_logs
 
 from sybline import Broker, BrokerError, PublishError, limits
 from tests.support.examples import receive, take
@@ -75,6 +76,24 @@ async def test_full_queue_confirms_a_duplicate_and_keeps_its_messages(amqp, over
     assert await drain(channel, "q") == [b"first"]
 
 
+@pytest.mark.parametrize(("text", "meant"), [("true", True), ("True", True), ("false", False)])
+async def test_deduplication_argument_may_be_a_text_and_is_stored_as_a_boolean(amqp, text: str, meant: bool) -> None:
+    channel = await confirming(amqp)
+    for value in (text, text, meant):
+        await channel.call("queue.declare", queue="q", arguments={"x-message-deduplication": value})
+    await publish(channel, "q", b"first", b"second", headers={KEY: "k"})
+    assert await drain(channel, "q") == ([b"first"] if meant else [b"first", b"second"])
+    stored = amqp.api.log.machine.queue_definition("q").decoded_arguments
+    assert stored == {"x-message-deduplication": meant}, "a member of 0.7.0 could not read a text"
+
+
+@pytest.mark.parametrize(("value", "warnings"), [(50, 1), (3600, 1), (50_000, 0), ("50ms", 0), (0, 0)])
+async def test_unique_for_that_looks_like_seconds_is_logged(amqp, value: object, warnings: int) -> None:
+    with capture_logs() as lines:
+        await (await amqp.channel()).call("queue.declare", queue="q", arguments={"x-unique-for": value})
+    assert [each["event"] for each in lines].count("duration_without_unit") == warnings
+
+
 async def test_protocols_share_keys_and_only_a_top_level_header_is_one(amqp) -> None:
     channel = await confirming(amqp, "q")
     put_policy(amqp.api, {"x-message-deduplication": True})
@@ -106,7 +125,7 @@ async def test_dead_letter_frees_its_key_and_is_no_duplicate_in_its_target(broke
         {"x-unique-until": "start"},
         {"x-unique-for": -1},
         {"x-unique-for": "31d"},
-        {"x-message-deduplication": "true"},
+        {"x-message-deduplication": "perhaps"},
         {"x-message-deduplication": True, "x-unique-until": "delivery"},
         {"x-message-deduplication": True, "x-queue-type": "stream"},
         {"x-unique-for": 5, "x-queue-type": "stream"},

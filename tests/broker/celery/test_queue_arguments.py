@@ -228,3 +228,13 @@ async def test_consumer_timeout_that_the_cluster_lacks_costs_a_queue_no_other_op
     options = api.log.machine.queue_options("q")
     assert (options.max_priority, options.consumer_timeout_ms) == (3, 0)
     assert "without its consumer timeout" in caplog.text
+
+
+async def test_deduplication_may_be_a_text_and_a_doubtful_unit_is_logged(
+    api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue = Queue("q", queue_arguments={"x-message-deduplication": "true", "x-unique-for": 50})
+    await use(api, lambda connection: queue(connection.default_channel).declare())
+    options = api.log.machine.queue_options("q")
+    assert (options.unique_until, options.unique_for_ms) == ("ack", 50)
+    assert "x-unique-for: 50 has no unit" in caplog.text

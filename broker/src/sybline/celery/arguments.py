@@ -11,8 +11,10 @@ from sybline import limits
 from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER
 from sybline.celery.notices import log_once
 from sybline.client.publish_options import PublishKeywords
+from sybline.queue_options.advice import unit_warnings
 from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
+    normalize_deduplication,
     read_flow_keys,
 )
 
@@ -33,9 +35,11 @@ def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, 
         ChannelError: a value is not a number, or is negative.
     """
     try:
-        options = read_flow_keys(arguments, "x-")
+        options = read_flow_keys(normalize_deduplication(arguments), "x-")
     except ValueError as error:
         raise ChannelError(f"queue {queue!r}: {error}", (50, 10), "Channel.queue_declare", "406") from error
+    for warning in unit_warnings(arguments, "x-"):
+        log_once(f"The queue argument {warning}")
     for argument, given in arguments.items():
         if given is None or argument in FLOW_ARGUMENTS or (argument in _WITHOUT_MEANING and given != "stream"):
             continue

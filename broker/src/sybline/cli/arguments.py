@@ -106,10 +106,10 @@ def seconds(text: str) -> float:
     return parsed
 
 
-def warn_of_missing_unit(text: str) -> None:
+def warn_of_missing_unit(text: str, *, at_least: int = _LOOKS_LIKE_MS) -> None:
     """Warn about a large duration without a unit: it is read as seconds, but RabbitMQ uses milliseconds."""
     number = trim(text)
-    if number.isascii() and number.isdecimal() and int(number) >= _LOOKS_LIKE_MS:
+    if number.isascii() and number.isdecimal() and int(number) >= at_least:
         print_diagnostics(
             [f"{number} has no unit, so it is seconds; for milliseconds, write {number}ms"], kind="warning: "
         )

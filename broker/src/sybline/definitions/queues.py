@@ -22,6 +22,7 @@ from sybline.definitions.model import (
     queue_request_from_entry,
 )
 from sybline.queue_options import FEATURE_FIELDS, LIMITS, InvalidOption, QueueOptions, check_dead_letter_queue
+from sybline.queue_options.advice import unit_warnings
 from sybline.state_machine.declared.arguments import STREAM, list_misspellings
 from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
 from sybline.state_machine.declared.queue_requests import definition_to_proto_fields
@@ -90,7 +91,7 @@ def _desired_definition(name: str, given: Definition, has: Definition, defaults:
 
 
 def argument_warnings(queue: Definition) -> Iterator[str]:
-    """Yield warnings for queue arguments that are misspelled, or are overridden by an explicit option.
+    """Yield warnings for queue arguments that are misspelled, lack a unit, or are overridden by an explicit option.
 
     Also warn if an option was deleted from an exported file, but an argument still sets it.
     """
@@ -101,6 +102,7 @@ def argument_warnings(queue: Definition) -> Iterator[str]:
             yield f"{name} overrides its arguments, which would give {str(value).lower()}; remove it to use them"
         elif is_exported and getattr(request.options, name) is None and value != BUILT_IN[name]:
             yield f"{name} is left out, but its arguments still give {str(value).lower()}; change them to remove it"
+    yield from unit_warnings(request.arguments, "x-")
     for name, meant in list_misspellings(request.arguments):
         yield f"the argument {name} has no effect; did you mean {meant}?"
 

@@ -1,6 +1,6 @@
 """Warnings about options that are valid, but do not have the effect that their user probably wants."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import product
 
@@ -32,6 +32,16 @@ def ack_preconditions(names: Iterable[str]) -> Iterator[str]:
                 f"{name} caps running jobs only if consumers ack after the job (in Celery, set task_acks_late); "
                 "early and automatic acks escape it"
             )
+
+
+def unit_warnings(table: Mapping[str, object], prefix: str = "") -> Iterator[str]:
+    """Yield a warning if `unique-for`, in queue arguments or a policy, is a number that probably means seconds.
+
+    A time that is too short shows no symptom but repeated jobs. Whoever means milliseconds mostly writes whole seconds.
+    """
+    key = f"{prefix}unique-for"
+    if isinstance(number := table.get(key), int) and number % 1000:
+        yield f'{key}: {number} has no unit, so it is milliseconds; write "{number}s" or "{number}ms"'
 
 
 def find_warnings(

@@ -26,6 +26,17 @@ _NO_FLOW_CONTROL: Final = "a stream has no flow control, because each of its rea
 _NOT_UNIQUE: Final = "a stream has no unique jobs, because it keeps every message"
 
 
+def normalize_deduplication(arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Replace the texts "true" and "false" of the plugin's queue argument with booleans.
+
+    This happens before the arguments are stored, so that members of every release read them alike.
+    """
+    given = arguments.get(DEDUPLICATION)
+    if isinstance(given, str) and given.lower() in ("true", "false"):
+        return {**arguments, DEDUPLICATION: given.lower() == "true"}
+    return arguments
+
+
 def read_flow_keys(
     table: Mapping[str, object],
     prefix: str = "",

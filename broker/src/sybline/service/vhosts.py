@@ -3,7 +3,10 @@
 import asyncio
 from typing import Final
 
+import structlog
+
 from sybline import limits
+from sybline.queue_options.advice import unit_warnings
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
@@ -28,6 +31,8 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.policies import compile_policy
 
 _POLL_S: Final = 0.02
+
+log = structlog.get_logger(__name__)
 
 
 class VhostOperations:
@@ -93,6 +98,8 @@ class VhostOperations:
                 check_exchange_name(definition[key], field="definition", what=key)
         check_binding_key(definition.get("dead-letter-routing-key", ""), field="definition")
         await self._gate.execute(call, PutPolicy(call.caller, policy))
+        for warning in unit_warnings(definition):
+            log.warning("duration_without_unit", policy=policy.name, text=warning)
         await self._wait_until_policies_applied(call)
 
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:

@@ -18,7 +18,7 @@ from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
 from sybline.limits import TTL_MS_MAX, UNIQUE_KEYS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
-from sybline.queue_options.advice import find_warnings, pause_warnings
+from sybline.queue_options.advice import find_warnings, pause_warnings, unit_warnings
 from sybline.role_names import ROLE_PREFIX
 from sybline.service.call import Call
 from sybline.service.consumers import ConsumerDirectory
@@ -132,8 +132,13 @@ class QueueAdministration:
             has_route=has_route,
             expiring=0 if stats is None else stats.expiring,
         )
-        misspelled = list_misspellings(machine.queue_definition(vhost.queue_key(name)).decoded_arguments)
-        return [*warnings, *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled)]
+        arguments = machine.queue_definition(vhost.queue_key(name)).decoded_arguments
+        misspelled = list_misspellings(arguments)
+        return [
+            *warnings,
+            *unit_warnings(arguments, "x-"),
+            *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled),
+        ]
 
     def _declarations(self, call: Call) -> QueueDeclarations:
         return QueueDeclarations(self._api_context, call.caller, partial(self._gate.propose, call))

@@ -70,7 +70,10 @@ def _parse_duration(field: Duration, text: str) -> int:
     milliseconds = field.parse(trim(text), lambda warning: print_diagnostics([warning], kind="warning: "))
     if milliseconds is None:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_duration_syntax}")
-    warn_of_missing_unit(text)
+    if field.name == "unique_for_ms":  # The same number in an argument or a policy would silently repeat jobs.
+        warn_of_missing_unit(text, at_least=1)
+    else:
+        warn_of_missing_unit(text)
     return milliseconds
 
 

@@ -12,7 +12,7 @@ from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.listing import list_all
 from sybline.policy_targets import APPLY_TO
-from sybline.queue_options.advice import ack_preconditions
+from sybline.queue_options.advice import ack_preconditions, unit_warnings
 from sybline.util.text import escape_controls
 from sybline.v1 import vhosts_pb2 as pb
 from sybline.v1.queues_pb2 import ListQueuesRequest, ListQueuesResponse
@@ -103,6 +103,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     await client.call_version_gated("Vhosts.PutPolicy", request)
     definition = json.loads(policy.definition)
     print_diagnostics(ack_preconditions(key for key, value in definition.items() if value), kind="note: ")
+    print_diagnostics(unit_warnings(definition), kind="warning: ")
     if definition.get("paused"):
         await _print_flow_control_warnings(client, policy)
     return CommandResult(policy, f"{_policy_kind_label(is_operator=policy.operator)} {policy.name} is set")

@@ -11,6 +11,7 @@ from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import FIELDS, LIMITS, QueueOptions
 from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
+    normalize_deduplication,
 )
 from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, MAX_AGE, QUEUE_TYPE, STREAM, queue_options
 from sybline.state_machine.declared.policy_keys import INERT_KEYS
@@ -62,7 +63,7 @@ class ConvertedQueue:
         self._exported_policy = policies.effective_keys_in_rabbitmq(queue.name, self.kind)
 
     def _build_entry(self, vhost: RabbitVhost) -> Definition:
-        arguments = dict(self._queue.arguments)
+        arguments = dict(normalize_deduplication(self._queue.arguments))
         if QUEUE_TYPE in arguments:
             arguments[QUEUE_TYPE] = self.kind
         if type(limit := arguments.get(_DELIVERY_LIMIT)) is int:

@@ -9,6 +9,7 @@ from sybline import limits
 from sybline.queue_options import BY_NAME, InvalidOption, QueueOptions, check_combination, check_stream
 from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
+    normalize_deduplication,
     read_flow_keys,
 )
 from sybline.state_machine.declared.arguments import (
@@ -36,6 +37,9 @@ class QueueRequest:
     dead_letters: bool = False
     options: QueueOptions = field(default_factory=QueueOptions)
     defaults: QueueOptions = field(default_factory=QueueOptions)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "arguments", normalize_deduplication(self.arguments))
 
     @property
     def queue_type(self) -> str:
