@@ -223,6 +223,10 @@ coverage: sync  ## the lines and branches of the core that no test reaches; the 
 	$(BIN)/coverage html -q -d build/coverage/html
 	$(BIN)/coverage report
 
+.PHONY: test-guards
+test-guards: sync  ## disable each version guard outside the state machine, and see that a test fails; TESTS=files
+	$(BIN)/python -m tests.version_guards $(TESTS)
+
 .PHONY: rule-logs
 rule-logs: sync  ## let the releases write the logs of new or changed scenarios of versioned rules
 	$(BIN)/python -m tests.broker.state_machine.releases

@@ -25,6 +25,7 @@ jobs:
           - test-logins
           - test-permissions
           - test-rollback
+          - test-guards
           - fuzz-amqp fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4
           - mutations

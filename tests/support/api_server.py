@@ -162,6 +162,7 @@ class Api:
         """Listen, with the first administrator in place."""
         password = await self.hasher.hash(ADMIN_PASSWORD, deadline_s=HANG_S)
         assert self.log.apply(RaiseVersion(version)) == Done()
+        self.log.is_version_held = version < versions.KNOWN
         assert self.log.apply(BootstrapAdmin(ADMIN, password)) == Done()
         self.open_admin_session()
         await self.server.start()

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from sybline import limits
-from sybline.errors import DeadlinePassed, NotProposed, SyblineError
+from sybline.errors import DeadlinePassed, MembersTooOld, NotProposed, SyblineError
 from sybline.replication.calls import codec
 from sybline.replication.interface import CommandSource, LostData, NoteHook, NothingOnDisk, ReplicationStatus
 from sybline.replication.pressure import ResourceAlarm
@@ -16,6 +16,7 @@ from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBat
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.replies import AnyReply
+from sybline.state_machine.versions import needs_upgrade
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_membership import MemoryMembership
 
@@ -34,6 +35,7 @@ class MemoryLog(MemoryMembership, NothingOnDisk):
         # What a test may change:
         self.error: SyblineError | None = None  # instead of every proposal and barrier
         self.lost_reply: SyblineError | None = None  # instead of the next reply, once it is applied
+        self.is_version_held = False  # Commands of a later state version are rejected, as by a real member.
         self.is_leader = True
         self.has_leader = True
         self.quorum_confirmed = True
@@ -58,6 +60,8 @@ class MemoryLog(MemoryMembership, NothingOnDisk):
         """Apply the command here, after everything before it."""
         if deadline_s <= 0:
             raise NotProposed("the deadline has passed")
+        if self.is_version_held and needs_upgrade(command, self.machine.version):
+            raise MembersTooOld(f"member 2 knows version {self.machine.version}")
         self.proposed += command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else [command]
         if self.error is not None:
             raise self.error

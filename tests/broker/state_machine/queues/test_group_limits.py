@@ -60,6 +60,17 @@ def test_full_buckets_are_forgotten_as_new_ones_come() -> None:
     assert count_buckets(log) <= 10
 
 
+def test_new_bucket_removes_one_that_has_lost_its_rate_before_the_sweep() -> None:
+    log = with_groups("a", 1, **HOURLY)
+    log.settle(log.root, "q", log.fetch(log.root, "q"))
+    log.do(c.ChangeGroups(log.root, "q", (("b", (("rate_limit", 1),)),)))
+    log.do(c.ChangeQueue(log.root, "q", tuple((name, 0) for name in HOURLY)))
+    log.send("q", group="b")
+    assert count_buckets(log) == 1
+    assert (len(log.fetch(log.root, "q")), count_buckets(log)) == (1, 1)
+    log.machine.check_invariants()
+
+
 def test_at_the_limit_only_the_buckets_of_empty_groups_are_forgotten(monkeypatch) -> None:
     monkeypatch.setattr(limits, "GROUP_BUCKETS_MAX", 3)
     log = with_groups("a", **HOURLY)
