@@ -9,16 +9,17 @@ import pytest
 
 from sybline.cli.main import main
 from sybline.state_machine import versions
+from tests.support.amqp import serving_amqp
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.examples import receive
 from tests.support.python_client import connect
+from tests.support.tenants import confirming, drain, publish
 
 
 @pytest.fixture(params=range(2, versions.KNOWN))  # The client's streams need version 2.
 async def api(request: pytest.FixtureRequest) -> AsyncIterator[Api]:
-    version = request.param
-    async with serving_api(version=version) as serving:
+    async with serving_api(version=request.param) as serving:
         yield serving
 
 
@@ -32,7 +33,7 @@ async def test_message_is_published_nacked_and_acked(api: Api) -> None:
             again = await receive(consumer)
             await again.ack()
         info = await broker.queue_info("q")
-    assert (again.body, info.ready, info.unacked) == (b"job", 0, 0)
+    assert (again.body, info.ready, info.leased) == (b"job", 0, 0)
 
 
 @pytest.mark.slow
@@ -53,3 +54,15 @@ async def test_definitions_are_changed_and_their_export_matches(
     file.write_text(capsys.readouterr().out)
     assert "key-6" in file.read_text()
     await run("diff", str(file))
+
+
+@pytest.mark.parametrize("version", range(versions.DELIVERY_FEATURES, versions.KNOWN))
+async def test_amqp_client_declares_binds_and_gets_its_message(version: int) -> None:
+    async with serving_amqp(version=version) as amqp:
+        channel = await confirming(amqp)
+        await channel.call("exchange.declare", exchange="e", exchange_type="direct", arguments={"own": 1})
+        arguments = {"x-dead-letter-exchange": "e", "x-dead-letter-routing-key": ""}
+        await channel.call("queue.declare", queue="q", durable=True, arguments=arguments)
+        await channel.call("queue.bind", queue="q", exchange="e", routing_key="key", arguments={"own": 1})
+        assert await publish(channel, "q", b"job") == "basic.ack"
+        assert await drain(channel, "q") == [b"job"]

@@ -19,6 +19,7 @@ from sybline import limits
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.server import AmqpServer
+from sybline.state_machine import versions
 from sybline.util.memory_budget import MemoryBudget
 from tests.amqp_suites.differential import frames
 from tests.support.api_server import CLUSTER_ID, Api, serving_api
@@ -275,12 +276,15 @@ async def serving_amqp(
     budget: MemoryBudget | None = None,
     cluster_id: str = CLUSTER_ID,
     logins: Mapping[str, object] | None = None,
+    version: int = versions.KNOWN,
 ) -> AsyncIterator[Amqp]:
     """Serve AMQP and gRPC for the time of a block. It fails if the listener or the event loop has met a bug."""
     loop = asyncio.get_running_loop()
     unhandled: list[dict[str, Any]] = []
     async with (
-        serving_api(body_bytes_max=body_bytes_max, budget=budget, cluster_id=cluster_id, logins=logins) as api,
+        serving_api(
+            body_bytes_max=body_bytes_max, budget=budget, cluster_id=cluster_id, logins=logins, version=version
+        ) as api,
         contextlib.AsyncExitStack() as stack,
     ):
         stack.callback(loop.set_exception_handler, loop.get_exception_handler())

@@ -8,7 +8,7 @@ from sybline.backup.expiry import RetentionPolicy
 from sybline.backup.manifest import BackedUpFile, Manifest
 from sybline.backup.repository import Repository
 from sybline.backup.retention import Pruning
-from sybline.backup.store import BackupError, MissingObject, ObjectInfo
+from sybline.backup.store import BackupError, MissingObject, ObjectInfo, ObjectStore
 
 UID, OTHER_UID = "a" * 16, "b" * 16
 DAY_S = 86_400
@@ -43,7 +43,7 @@ def indexes(repository: Repository) -> list[int]:
     return sorted(each.index for each in repository.backups())
 
 
-class MemoryStore:
+class MemoryStore(ObjectStore):
     """A store that counts its requests, and whose clock advances with each write."""
 
     location = "memory"

@@ -26,7 +26,7 @@ from tests.support.code_edits import PACKAGE, edited, find_places
 UNNOTICED = Path(__file__).with_name("unnoticed.txt")
 FOLDERS = ("tests/broker", "tests/features", "tests/operator/topology")
 USES_OLD_VERSION = re.compile(
-    r"""\b(state_)?version ?= ?(\d|version)|"version",|RaiseVersion|\.version =|_version_\d"""
+    r"""\b(state_)?version ?= ?(\d|version)|["_]version",|RaiseVersion|\.version =|_version_\d"""
 )
 RULES = "|".join(name for name in vars(versions) if name.isupper() and name not in ("FIRST", "KNOWN"))
 BOUND = re.compile(rf"(versions\.)?({RULES})|.*\.since|.*\.fields_since\[.*|\w+_SINCE|_[A-Z]+_VERSION")
