@@ -5,6 +5,7 @@ import { count, messages } from "./dom.js";
 import { redriveDialog } from "./redrive.js";
 import { callWhenFree, Counts, filterFlags, scan, withTotal } from "./scan.js";
 
+const HELD = ["ready", "leased", "waiting", "delayed", "scheduled", "retained"];
 const REDRIVABLE = ["MESSAGE_STATE_READY", "MESSAGE_STATE_BLOCKED"];
 
 /** Return the complete counts, or null if `say(progress)` has returned false. */
@@ -20,8 +21,7 @@ async function countMatches(name, filter, by, say) {
 }
 
 /** Return the number of messages in all states. */
-export const countHeld = (counts) =>
-  ["ready", "leased", "waiting", "delayed", "scheduled", "retained"].reduce((sum, key) => sum + Number(counts[key] ?? 0), 0);
+export const countHeld = (counts) => HELD.reduce((sum, key) => sum + Number(counts[key] ?? 0), 0);
 
 const describeOthers = (more) => (more > 0 ? ` ${count(more)} more match now, beyond those that you confirmed.` : "");
 
@@ -42,7 +42,7 @@ async function purge(request, progress) {
 
 /**
  * Open the dialog of a purge.
- * seen: The {total, unacked} that `text` names. `recount(progress)` returns the same as of now, or null if it is stopped.
+ * seen: The {total, unacked} that `text` names. `recount(progress)` returns the same as of now, or null if stopped.
  * select(): Returns the fields of PurgeMatching that select the messages.
  * withoutCount(leased, progress): Deletes them on a member that is too old, and returns how many.
  */
@@ -55,9 +55,10 @@ function purgeDialog({ name, title, text, filter = {}, seen, recount, select, wi
     const request = { name, leased, count: deletable(seen), ...(await select()) };
     const purged = await purge(request, progress).catch(async (error) => {
       if (!isTooOld(error) || request.count < deletable(seen)) throw error;
-      const now = await recount(progress);
-      if (now && deletable(now) <= request.count && !filter.states && !filter.session) return withoutCount(leased, progress);
-      throw new Error("Nothing was deleted: a member before 0.8.0 cannot stop at the confirmed number. Use the command.");
+      const now = await recount(progress),
+        isStable = !filter.states && !filter.session;
+      if (isStable && now && deletable(now) <= request.count) return withoutCount(leased, progress);
+      throw new Error("Nothing was deleted: a member before 0.8.0 cannot stop at that number. Use the command.");
     });
     const left = (await withTotal(recount(progress), () => purged, "deleted")) ?? { total: 0, unacked: 0 };
     const kept = !leased && left.unacked ? ` ${messages(left.unacked)} kept, because consumers have them.` : "",
@@ -101,7 +102,8 @@ export function deleteAll({ name, counts, lost, done }) {
 export async function deleteMatching({ name, filter, say, done }) {
   async function recount(progress) {
     const counts = await countMatches(name, filter, "state", progress);
-    return counts && { total: counts.matched, unacked: counts.of("state", "unacked"), cursor: counts.progress.first_cursor };
+    if (!counts) return null;
+    return { total: counts.matched, unacked: counts.of("state", "unacked"), cursor: counts.progress.first_cursor };
   }
   const seen = await recount(say);
   if (!seen?.total) return;
