@@ -169,10 +169,10 @@ test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, Rabbi
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
 .PHONY: test-flow bench-flow
-test-flow: sync .venv-tools/.synced  ## flow control: its model, its tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences (default 10000)
+test-flow: sync .venv-tools/.synced  ## the model of queues; flow control's tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences for each of five focuses (default 2000)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/flow $$(grep -o 'dramatiq==[0-9.]*' pyproject.toml)
-	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),10000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
-	  tests/flow_control/test_model.py tests/flow_control/clients.py
+	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),2000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
+	  tests/broker/state_machine/queues/test_model.py tests/flow_control/clients.py
 
 bench-flow: sync  ## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); ONLY="rates idle fairness fleet million unused unique keys tenants held"
 	$(BIN)/python -m tests.bench.flow_control $(ONLY)
@@ -218,7 +218,7 @@ test-backup-interference: sync  ## an outage, and another command, at each reque
 coverage: sync  ## the lines and branches of the core that no test reaches; the pages are in build/coverage/html
 	$(BIN)/coverage erase
 	$(BIN)/coverage run -m pytest -q -n $(WORKERS) --dist worksteal --timeout=1800 -m "not integration" \
-	  --ignore=tests/broker/console $(addprefix tests/,broker features operator simulation conservation flow_control)
+	  --ignore=tests/broker/console $(addprefix tests/,broker features operator simulation conservation)
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage html -q -d build/coverage/html
 	$(BIN)/coverage report

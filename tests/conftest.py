@@ -11,6 +11,8 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+pytest.register_assert_rewrite("tests.queue_model")
+
 # The examples of property tests are the same in each run, so that no change is refused for what it has not changed.
 # `make explore` looks for new ones. A hang ends with the test's own time-out.
 settings.register_profile("sybline", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)

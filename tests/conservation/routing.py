@@ -34,7 +34,7 @@ def _words(key: str) -> list[str]:
     return key.split(".") if key else []
 
 
-def _matches(kind: str, binding_key: str, key: str) -> bool:
+def matches(kind: str, binding_key: str, key: str) -> bool:
     return fits(_words(binding_key), _words(key)) if kind == "topic" else kind == "fanout" or binding_key == key
 
 
@@ -61,7 +61,7 @@ class Topology:
             matching = [
                 each
                 for each in self.bindings
-                if each.exchange == name and any(_matches(kind, each.key, key) for key in keys)
+                if each.exchange == name and any(matches(kind, each.key, key) for key in keys)
             ]
             queues.update(each.destination for each in matching if not each.to_exchange)
             ahead += [each.destination for each in matching if each.to_exchange]

@@ -1,43 +1,11 @@
-"""One queue of the model: a list of messages in the order in which they entered, and a list of subscriptions."""
+"""One queue of the model: its limits, unique keys, parked dead letters and subscriptions."""
 
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from sybline import limits
-from sybline.state_machine.declared.stored_options import QueueFeatures
-
-SCHEDULED, READY, LEASED, DELAYED, PARKED = "scheduled", "ready", "leased", "delayed", "parked"
-BLOCKED = "blocked"  # A ready message is listed so while it is not the first of its group.
-
-
-@dataclass(eq=False)
-class Message:
-    """One message of one queue. Due and expiry times are timer time, and the lease has log time (L-10)."""
-
-    id: int | None  # None: a second dead letter of the same message, whose id the state machine chooses (D-10).
-    body: int  # The log position of its body.
-    size: int
-    key: str  # The routing key with which it was published, or last dead-lettered through an exchange.
-    priority: int = 0
-    group: str = ""
-    own_ttl_ms: int = 0
-    deaths: tuple[tuple[str, str, int], ...] = ()  # The queue, reason and count, latest first.
-    state: str = READY
-    expires_ms: int | None = None
-    is_overdue: bool = False  # It expired while it was leased (F-4).
-    due_ms: int = 0  # When a scheduled or delayed message is ready.
-    latest_due_ms: int = 0  # The state machine chooses the jitter, which may move `due_ms` up to this (F-5).
-    is_key_known: bool = True  # Otherwise only its log entry has the key (D-8).
-    was_routed: bool = False  # It has passed a dead-letter exchange since it was published or redriven.
-    published_key: str = ""
-    failures: int = 0
-    leases: int = 0
-    holder: bytes = b""  # It stays set after the lease has expired (L-6).
-    deadline_ms: int = 0
-    batch_max: int = 0  # The most messages in a response with this one, or 0 for any number (N-5).
-    reason: str = ""  # Why it is parked.
-    lane: str | None = None  # The routing key under which it was set aside, so that others pass it (D-11).
-    awaited: frozenset[str] = frozenset()  # The queues that lacked room for it.
+from tests.queue_model.flow import Flow
+from tests.queue_model.message import LEASED, READY, SCHEDULED, Message
 
 
 @dataclass
@@ -49,16 +17,17 @@ class Subscription:
 
 
 @dataclass(eq=False)
-class Queue:
+class Queue(Flow):
     name: str
-    size: int
+    max_messages: int
     max_bytes: int
-    attempts: int  # -1 means no limit.
-    options: QueueFeatures
+    max_attempts: int  # -1 means no limit.
     user: str
     own_dlq: "Queue | None" = None
-    is_dlq: bool = False
-    messages: list[Message] = field(default_factory=list)
+    declared: tuple[int, int, bool] = (0, 0, False)  # The limits that a redeclaration repeats (Q-3).
+    published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
+    duplicates: int = 0
+    settled_ms: dict[tuple[bytes, type, int | None], int] = field(default_factory=dict)  # For retries (G-4).
     lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.
     removed: Counter[str] = field(default_factory=Counter)  # Without an ack and without a target, by reason (G-3).
     is_tracked: bool = False
@@ -80,7 +49,7 @@ class Queue:
 
     def letter_key(self, message: Message | None) -> str | None:
         """Return the routing key of a dead letter, or None until the leader has read it from the log (D-8)."""
-        if self.options.dead_letter_routing_key:
+        if self.options.dead_letter_routing_key or self.options.empty_dead_letter_routing_key:
             return self.options.dead_letter_routing_key
         if message is None:
             return self.name
@@ -96,8 +65,8 @@ class Queue:
         """Return the first parked message of each lane and of the line, the oldest first."""
         return [message for message in self.parked if self.line(message.lane)[0] is message]
 
-    def in_state(self, *states: str) -> list[Message]:
-        return [message for message in self.messages if message.state in states]
+    def held_by(self, consumer: bytes) -> list[Message]:
+        return [message for message in self.in_state(LEASED) if message.holder == consumer]
 
     def counted(self) -> list[Message]:
         """Return the messages that count toward the limits (Q-2)."""
@@ -107,17 +76,17 @@ class Queue:
 
     def is_above_limits(self) -> bool:
         sizes = [message.size for message in self.counted()]
-        return len(sizes) > self.size or 0 < self.max_bytes < sum(sizes)
+        return len(sizes) > self.max_messages or 0 < self.max_bytes < sum(sizes)
 
     def has_room_without_dropping(self, size: int) -> bool:
         kept = [each.size for each in self.messages if each.state != LEASED or not self.options.limits_exclude_unacked]
-        return len(kept) < self.size and (not self.max_bytes or sum(kept) + size <= self.max_bytes)
+        return len(kept) < self.max_messages and (not self.max_bytes or sum(kept) + size <= self.max_bytes)
 
     def excess(self, sizes: list[int]) -> tuple[int, int]:
         """Return how many of these new messages, and how many of their bytes, do not fit."""
         kept = [message.size for message in self.counted()]
         over_bytes = sum(sizes) - max(0, self.max_bytes - sum(kept)) if self.max_bytes else 0
-        return len(sizes) - max(0, self.size - len(kept)), over_bytes
+        return len(sizes) - max(0, self.max_messages - len(kept)), over_bytes
 
     def has_room(self, sizes: list[int]) -> bool:
         return max(self.excess(sizes)) <= 0
@@ -134,22 +103,28 @@ class Queue:
         ttls = [ttl_ms for ttl_ms in (message.own_ttl_ms, features.message_ttl_ms) if ttl_ms]
         if ttls and message.state == READY:
             message.expires_ms = timer_ms + max(min(ttls), limits.TTL_MS_MIN)
+        self.place(message.group)
 
-    def level(self, message: Message) -> int:
-        return min(message.priority, self.options.max_priority)
+    def leave(self, message: Message) -> None:
+        self.messages.remove(message)
+        if message in self.parked:
+            self.parked.remove(message)
+        self.place(message.group)
 
-    def is_blocked(self, message: Message) -> bool:
-        """Return whether an earlier message of its group is still there (F-8)."""
-        if not message.group or self.is_dlq or message.state != READY:
-            return False
-        return message is not next(
-            each for each in self.in_state(READY, LEASED, DELAYED) if each.group == message.group
-        )
+    def free_expired_keys(self, timer_ms: int) -> None:
+        since_ms = timer_ms - self.options.unique_for_ms
+        self.published_ms = {key: at_ms for key, at_ms in self.published_ms.items() if at_ms > since_ms}
 
-    def deliverable(self) -> list[Message]:
-        """Return the messages that may be leased, in the order of delivery (F-6, F-8)."""
-        ready = [message for message in self.in_state(READY) if not self.is_blocked(message)]
-        return sorted(ready, key=lambda message: -self.level(message))
+    def is_duplicate(self, key: str) -> bool:
+        is_in_queue = any(each.takes_key and each.unique_key == key for each in self.messages)
+        return key in self.published_ms or (is_in_queue and bool(self.options.unique_until))
+
+    def copy_published(self, message: Message, timer_ms: int) -> Message:
+        """Return this queue's copy of a new message, which takes its unique key (F-19)."""
+        if message.unique_key and self.options.unique_for_ms:
+            self.published_ms[message.unique_key] = timer_ms
+        key = message.unique_key if self.options.unique_until else ""
+        return replace(message, unique_key=key, takes_key=bool(key))
 
     def droppable(self) -> list[Message]:
         """Return the ready messages in the order of overflow, including blocked ones (F-7)."""

@@ -3,23 +3,10 @@
 from dataclasses import dataclass
 
 from sybline import limits
-from sybline.state_machine.commands import (
-    AddBinding,
-    Bind,
-    ConfigureExchange,
-    ConfigureQueue,
-    DeclareExchange,
-    DeclareQueue,
-    DeleteExchange,
-    DeleteQueue,
-    LeaseMessages,
-    Permission,
-    RemoveBinding,
-    Subscribe,
-)
+from sybline.state_machine import commands as c
 from sybline.state_machine.permissions.actions import Action
-from tests.broker.state_machine.queues.delivery_model.messages import Messages
-from tests.broker.state_machine.queues.delivery_model.routing import Binding, Routing
+from tests.conservation.routing import Topology, matches
+from tests.queue_model.messages import Messages
 
 
 def entity(exchange: str, key: str) -> str:
@@ -38,7 +25,7 @@ def _includes(entities: tuple[str, ...], name: str) -> bool:
 class Role:
     """It may always publish and consume something, so it may use reply queues."""
 
-    permissions: tuple[Permission, ...]
+    permissions: tuple[c.Permission, ...]
     keys: tuple[str, ...]  # All routing keys that are ever published.
 
     def allows(self, action: Action, *names: str) -> bool:
@@ -55,28 +42,28 @@ class Role:
     def verdict(self, command: object, state: Messages) -> bool | None:
         """Return whether the command must be allowed or denied, or None if a cautious denial is acceptable."""
         match command:
-            case DeclareQueue(name=name) if is_reply_queue(name) and command.features and command.features.exclusive:
+            case c.DeclareQueue(name=name) if is_reply_queue(name) and command.features and command.features.exclusive:
                 is_plain = command.routing_key == name and not command.features.routes_dead_letters
                 return True if is_plain and not command.dead_letter else self._may_declare(command)
-            case DeclareQueue():
+            case c.DeclareQueue():
                 return self._may_declare(command)
-            case ConfigureQueue(queue=name):
+            case c.ConfigureQueue(queue=name):
                 forwards = command.features is not None and command.features.routes_dead_letters
                 return self.allows(Action.CREATE_QUEUE, name) and (None if forwards else True)
-            case DeclareExchange(name=name) | ConfigureExchange(name=name):
+            case c.DeclareExchange(name=name) | c.ConfigureExchange(name=name):
                 return self.allows(Action.CREATE_QUEUE, name) and self._may_forward(command.alternate)
-            case DeleteQueue(queue=name) | DeleteExchange(name=name):
+            case c.DeleteQueue(queue=name) | c.DeleteExchange(name=name):
                 return self.allows(Action.DELETE_QUEUE, name)
-            case Bind():
+            case c.Bind():
                 return self.allows(Action.ADD_ROUTING_KEY, command.queue, command.routing_key)
-            case AddBinding() | RemoveBinding():
+            case c.AddBinding() | c.RemoveBinding():
                 return self._may_bind(command, state.routing)
-            case LeaseMessages(queue=name) | Subscribe(queue=name):
+            case c.LeaseMessages(queue=name) | c.Subscribe(queue=name):
                 is_own = name not in state.queues or state.queues[name].user == command.caller.user
                 return self.allows(Action.GET_MESSAGES, name) or (is_reply_queue(name) and is_own)
         return True
 
-    def _may_declare(self, command: DeclareQueue) -> bool | None:
+    def _may_declare(self, command: c.DeclareQueue) -> bool | None:
         key = command.routing_key
         may_bind = self.allows(Action.ADD_ROUTING_KEY, key) or self.allows(Action.CREATE_QUEUE, key)
         if not self.allows(Action.CREATE_QUEUE, command.name) or not may_bind:
@@ -90,20 +77,19 @@ class Role:
             return True
         return None if all(self.may_publish(exchange, each) for each in self.keys) else False
 
-    def _may_bind(self, command: AddBinding | RemoveBinding, routing: Routing) -> bool | None:
+    def _may_bind(self, command: c.AddBinding | c.RemoveBinding, routing: Topology) -> bool | None:
         """A binding must not let its destination read a key on which the user lacks the permission."""
-        action = Action.ADD_ROUTING_KEY if isinstance(command, AddBinding) else Action.DELETE_ROUTING_KEY
+        action = Action.ADD_ROUTING_KEY if isinstance(command, c.AddBinding) else Action.DELETE_ROUTING_KEY
         exchange, pattern = command.exchange, command.routing_key
         if not self.allows(action, command.destination, entity(exchange, pattern)):
             return False
-        if exchange not in routing.kinds:
+        if exchange not in routing.exchanges:
             return True
-        binding = Binding(exchange, pattern, command.destination)
-        read = [key for key in self.keys if routing.is_match(binding, key)]
+        kind = routing.exchanges[exchange].kind
+        read = [key for key in self.keys if matches(kind, pattern, key)]
         for key in read:
             # Whoever may bind `a.*` may bind `a.#`, which also matches `a`, unless that is denied.
             is_stem = pattern.startswith(key + ".") and not self.denies(action, entity(exchange, key))
             if not is_stem and not self.allows(action, entity(exchange, key)):
                 return False
-        is_literal = routing.kinds[exchange] == "direct"
-        return True if is_literal or Permission(action, ("*",), ()) in self.permissions else None
+        return True if kind == "direct" or c.Permission(action, ("*",), ()) in self.permissions else None

@@ -3,8 +3,9 @@
 from sybline import limits
 from sybline.state_machine.commands import Subscribe, Unsubscribe
 from sybline.state_machine.replies import Reason
-from tests.broker.state_machine.queues.delivery_model.messages import Messages
-from tests.broker.state_machine.queues.delivery_model.queue import LEASED, SCHEDULED, Queue, Subscription
+from tests.queue_model.message import LEASED, SCHEDULED
+from tests.queue_model.messages import Messages
+from tests.queue_model.queue import Queue, Subscription
 
 _PROCESS_BYTES = 8
 
@@ -70,10 +71,9 @@ class Subscriptions:
 
     def use(self, queue: Queue, grace_ms: int = 0) -> None:
         """Restart the idle time of a temporary queue."""
-        idle = [
-            each for each in (queue.options.expires_ms, queue.options.exclusive * limits.UNCLAIMED_QUEUE_MS) if each
-        ]
-        if idle:
+        is_paused = any(each.paused for each in (queue.options, *queue.exceptions.values()))  # F-14
+        unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if queue.options.exclusive else 0
+        if idle := [each for each in (0 if is_paused else queue.options.expires_ms, unclaimed_ms) if each]:
             queue.idle_until_ms = max(queue.idle_until_ms, self._messages.now_ms + min(idle) + grace_ms)
 
     def expire(self) -> None:
@@ -107,6 +107,6 @@ class Subscriptions:
     def delete(self, queue: Queue) -> None:
         """Delete a queue, and its dead-letter queue if that is empty (Q-4, Q-5)."""
         self._messages.queues.pop(queue.name, None)
-        self._messages.routing.remove(queue.name, is_exchange=False)
+        self._messages.routing = self._messages.routing.with_queues(self._messages.queues)
         if queue.own_dlq is not None and not queue.own_dlq.messages:
             self.delete(queue.own_dlq)

@@ -5,30 +5,23 @@ from dataclasses import replace
 from itertools import takewhile
 from operator import itemgetter
 
+from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.commands import LeaseMessages, RenewAll
 from sybline.state_machine.queues.enqueue.overflow import TRIMMED_PER_ENTRY_MAX
-from tests.broker.state_machine.queues.delivery_model.queue import (
-    DELAYED,
-    LEASED,
-    PARKED,
-    READY,
-    SCHEDULED,
-    Message,
-    Queue,
-)
-from tests.broker.state_machine.queues.delivery_model.routing import Routing
+from tests.conservation.routing import Topology
+from tests.queue_model.message import DELAYED, LEASED, PARKED, READY, SCHEDULED, Message, UnspecifiedError
+from tests.queue_model.queue import Queue
 
 _REJECTIONS = ("discarded", "delivery_limit")
-
-
-class UnspecifiedError(Exception):
-    """The rules allow several outcomes here, and the one of the state machine depends on how it has cut its ranges."""
 
 
 class Messages:
     """All queues, in the order of their creation, and the clocks."""
 
-    def __init__(self) -> None:
-        self.routing = Routing()
+    def __init__(self, version: int) -> None:
+        self.is_first_version = version == versions.FIRST  # Otherwise it is the newest.
+        self.routing = Topology()
         self.queues: dict[str, Queue] = {}
         self.now_ms = 0
         self.offsets_ms: list[int] = []
@@ -44,7 +37,7 @@ class Messages:
         return self.now_ms + (self.offsets_ms[-1] if self.offsets_ms else 0) - self.first_offset_ms
 
     def route(self, exchange: str, key: str) -> list[Queue]:
-        names = self.routing.queues(exchange, key)
+        names = self.routing.route(exchange, key)
         return [queue for name, queue in self.queues.items() if name in names]
 
     # --- room (F-7) ---
@@ -89,7 +82,7 @@ class Messages:
         """Append messages that the queue accepts, and drop what it then has too much."""
         over, over_bytes = queue.excess([message.size for message in new])
         drops = queue.options.overflow == "drop_oldest" and (over > 0 or over_bytes > 0)
-        trims = drops and queue.options.limits_exclude_unacked and not queue.has_entered
+        trims = drops and queue.options.limits_exclude_unacked and not (queue.has_entered or queue.is_stuck)
         for message in new:
             queue.enter(message, self.timer_ms)
         while drops and (over > 0 or over_bytes > 0) and queue.droppable():
@@ -117,24 +110,41 @@ class Messages:
             queue.has_entered = False
 
     # --- leases ---
-    def lease(self, queue: Queue, consumer: bytes, amount: int, lease_ms: int) -> list[Message]:
+    def lease(self, queue: Queue, command: LeaseMessages) -> list[Message]:
+        """Lease ready messages. A repeated fetch first renews what its consumer has (L-1, L-2)."""
         self.expire([queue])
-        leased: list[Message] = []
-        for message in queue.deliverable():
+        consumer, amount, deadline_ms = command.caller.consumer, command.amount, self.now_ms + command.lease_ms
+        leased = queue.held_by(consumer)[:amount] if command.repeated or self.is_first_version else []
+        self._renew(leased, command.lease_ms)
+        while (message := queue.next_for(consumer, self.now_ms)) is not None:
             amount = min(amount, message.batch_max or amount)
             if len(leased) >= amount:
                 break
-            message.state, message.holder, message.deadline_ms = LEASED, consumer, self.now_ms + lease_ms
-            message.leases += 1
+            queue.deliver(message)
+            message.holder, message.avoids_until_ms = consumer, 0
+            message.leased_ms, message.deadline_ms = self.now_ms, deadline_ms
+            message.takes_key &= queue.options.unique_until == "ack"
             leased.append(message)
-            checks = queue.lease_checks_ms
-            checks[consumer] = min(checks.get(consumer, message.deadline_ms), message.deadline_ms)
+        if leased:
+            queue.lease_checks_ms[consumer] = min(queue.lease_checks_ms.get(consumer, deadline_ms), deadline_ms)
         return leased
+
+    def _renew(self, leased: list[Message], lease_ms: int, timeout_ms: int = 0) -> None:
+        for each in leased:
+            latest_ms = each.leased_ms + (timeout_ms or limits.LEASE_RENEWAL_MS_MAX)
+            each.deadline_ms = max(each.deadline_ms, min(self.now_ms + lease_ms, latest_ms))
+
+    def renew_all(self, command: RenewAll) -> None:
+        """Renew the leases of one consumer up to the timeout of their queue (L-11)."""
+        for queue in self.queues.values():
+            if held := queue.held_by(command.first):
+                self._renew(held, command.lease_ms, queue.options.consumer_timeout_ms)
+                queue.lease_checks_ms[command.first] = min(each.deadline_ms for each in held)
 
     def fail(self, queue: Queue, message: Message, *, by_client: bool, delay_ms: int = 0) -> None:
         """Count a failed attempt (N-3), and requeue the message after its own delay or a backoff (F-5)."""
         message.failures += 1
-        if 0 < queue.attempts <= message.failures and (by_client or queue.has_target):
+        if 0 < queue.max_attempts <= message.failures and (by_client or queue.has_target):
             self.dead_letter(queue, message, "delivery_limit")
         else:
             self.requeue(queue, message, *((delay_ms, delay_ms) if delay_ms else queue.backoff_ms(message.failures)))
@@ -145,14 +155,18 @@ class Messages:
             return
         message.state = DELAYED if delay_ms else READY
         message.due_ms, message.latest_due_ms = self.timer_ms + delay_ms, self.timer_ms + longest_delay_ms
+        queue.await_turn(message)
 
     def end_leases(self, queue: Queue, leases: list[Message], *, former: bytes) -> None:
         """End leases without an ack or nack. Only a message that was alone in its response has failed (N-5)."""
         together = Counter(message.deadline_ms for message in leases)
-        for message in sorted(leases, key=lambda message: message.deadline_ms):
+        for message in leases if self.is_first_version else sorted(leases, key=lambda message: message.deadline_ms):
             count = together[message.deadline_ms]
-            message.holder, message.batch_max = former, 0 if queue.is_dlq else max(1, count // 10)
-            if count == 1:
+            message.holder, message.batch_max = (
+                former,
+                0 if queue.is_dlq or self.is_first_version else max(1, count // 10),
+            )
+            if count == 1 or self.is_first_version:
                 self.fail(queue, message, by_client=False)
             else:
                 self.requeue(queue, message)
@@ -163,7 +177,7 @@ class Messages:
         checks = [(at, n, consumer) for n, q in enumerate(queues) for consumer, at in q.lease_checks_ms.items()]
         for _, number, consumer in sorted(check for check in checks if check[0] <= self.now_ms):
             queue = queues[number]
-            held = [message for message in queue.in_state(LEASED) if message.holder == consumer]
+            held = queue.held_by(consumer)
             del queue.lease_checks_ms[consumer]
             if later := [message.deadline_ms for message in held if message.deadline_ms > self.now_ms]:
                 queue.lease_checks_ms[consumer] = min(later)
@@ -192,13 +206,13 @@ class Messages:
 
     def end_delays(self) -> None:
         for queue in self.queues.values():
-            for message in queue.in_state(DELAYED):
+            for message in sorted(queue.in_state(DELAYED), key=lambda each: each.due_ms):
                 if message.due_ms <= self.timer_ms:
-                    message.state = READY
+                    self.requeue(queue, message)
 
     # --- dead letters ---
     def remove(self, queue: Queue, message: Message, reason: str) -> None:
-        _leave(queue, message)
+        queue.leave(message)
         queue.removed[reason] += 1
 
     def dead_letter(self, queue: Queue, message: Message, reason: str) -> None:
@@ -213,7 +227,9 @@ class Messages:
 
     def _park(self, queue: Queue, message: Message, reason: str) -> None:
         message.state, message.reason, message.lane, message.awaited = PARKED, reason, None, frozenset()
+        message.takes_key = False
         queue.parked.append(message)
+        queue.place(message.group)
 
     def room_made(self, letters: Queue) -> None:
         for queue in self.queues.values():
@@ -300,7 +316,7 @@ class Messages:
         if queue.own_dlq is not None:
             return self.move_in(queue, message, queue.own_dlq, letter)
         routed = self._targets(queue, message) or []
-        is_above_limit = queue in routed and len(queue.messages) > queue.size
+        is_above_limit = queue in routed and len(queue.messages) > queue.max_messages
         # The bytes of a whole range count once its lease has ended, while the model ends one lease at a time.
         is_above_limit |= queue in routed and queue.options.limits_exclude_unacked and queue.max_bytes > 0
         if is_above_limit and queue.options.overflow == "drop_oldest" and message.state != PARKED:
@@ -310,7 +326,7 @@ class Messages:
             return False
         letter.key, letter.is_key_known, letter.was_routed = queue.letter_key(message) or "", True, True
         if takers:
-            _leave(queue, message)
+            queue.leave(message)
         else:
             self.remove(queue, message, "cycle" if routed else "unroutable")
         for target in takers:
@@ -325,34 +341,23 @@ class Messages:
             self._store_moved(target, moved)
             if not moved.deaths and target.options.keeps_routing_keys:
                 target.keys_kept_from = max(target.keys_kept_from, moved.body + 1)
-        _leave(source, message)
+        source.leave(message)
         return True
 
     def _store_moved(self, target: Queue, moved: Message) -> None:
         if any(each.id == moved.body for each in target.messages):
+            if target in self._overflowing:
+                raise UnspecifiedError("whether a message has left its queue before its dead letter arrives")
             moved.id = None  # D-10
+        moved.takes_key = bool(moved.unique_key and target.options.unique_until)
         self.store(target, [moved])
-
-
-def _leave(queue: Queue, message: Message) -> None:
-    queue.messages.remove(message)
-    if message in queue.parked:
-        queue.parked.remove(message)
 
 
 def moved_copy(message: Message) -> Message:
     """Return a message as it enters another queue, without its history."""
     key = message.published_key
-    return Message(
-        message.body,
-        message.body,
-        message.size,
-        key,
-        message.priority,
-        message.group,
-        is_key_known=False,
-        published_key=key,
-    )
+    moved = Message(message.body, message.body, message.size, key, message.priority, message.group)
+    return replace(moved, unique_key=message.unique_key, is_key_known=False, published_key=key)
 
 
 def _letter(queue: Queue, message: Message, reason: str) -> Message:
