@@ -28,8 +28,8 @@ from sybline.storage.log.segment_reader import SegmentReader
 from tests.chaos.random_load import TAG_BYTES, RandomLoad
 from tests.chaos.rounds import Chaos, Plan
 from tests.chaos.run import run_rounds
-from tests.conservation.checker import Finding
 from tests.conservation.observer import Observer
+from tests.conservation.steps import Finding
 from tests.support.clocks import Clocks
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.waiting import HANG_S, wait_until

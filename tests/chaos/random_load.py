@@ -176,7 +176,7 @@ class RandomLoad:
             properties = pika.BasicProperties(
                 priority=marks.get("priority"),
                 expiration=str(marks["ttl_ms"]) if "ttl_ms" in marks else None,
-                headers={"x-delay": marks.get("delay_ms", 0)},
+                headers={"x-delay": marks.get("delay_ms", 0)} | self.scenario.draw_unique_key(),
             )
             with suppress(pika.exceptions.NackError):
                 channel.basic_publish(_AMQP_NAMES.get(exchange, exchange), key, body, properties)

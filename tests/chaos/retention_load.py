@@ -15,7 +15,7 @@ from pika.spec import Basic
 
 from tests.chaos.amqp_connection import Connection
 from tests.chaos.amqp_load import FANOUT, PAUSE_S, AmqpLoad, Client
-from tests.conservation.checker import UNEXPECTED, Finding
+from tests.conservation.steps import UNEXPECTED, Finding
 from tests.conservation.streams import Reading, StreamLedger
 from tests.support.checker import OK, Publish, build_body, read_body
 

@@ -8,23 +8,27 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from tests.conservation.limits import Limits
 from tests.conservation.routing import Topology
 from tests.conservation.rules import NEW, Copy, Exit, Rules, World, dead_letter_targets, expiry_ms, usage
-from tests.conservation.steps import MERGED, REDRIVEN, REMOVED, Listed, Listing, Step
+from tests.conservation.steps import (
+    LOST,
+    MERGED,
+    MISCOUNTED,
+    REDRIVEN,
+    REMOVED,
+    STUCK,
+    UNEXPECTED,
+    Finding,
+    Listed,
+    Listing,
+    Step,
+)
 
-LOST, UNEXPECTED, STUCK, MISCOUNTED = "lost", "unexpected", "stuck", "miscounted"
 _EXPLANATIONS_MAX = 200  # Of one message in one step.
 
 Found = tuple[str, Listed]  # With its queue.
 Explanation = tuple[Copy | Exit, ...]  # The copies that are left, and the exits of the others.
-
-
-class Finding(Exception):
-    """A promise of the manual is broken."""
-
-    def __init__(self, kind: str, text: str) -> None:
-        super().__init__(kind, text)
-        self.kind, self.text = kind, text
 
 
 class Checker:
@@ -35,6 +39,7 @@ class Checker:
         self._totals = totals
         self._world = World(Topology(), {})
         self._held: dict[str, dict[int, Copy]] = {}
+        self._limits: dict[str, Limits] = {}
         self._now_ms = 0
         self._used_ms: dict[str, int] = {}
         self._had_consumer: set[str] = set()
@@ -63,6 +68,9 @@ class Checker:
             self._check_messages(step, rules)
             self._world = after
             self._note_use(step)
+            self._limits = {queue: self._limits.get(queue) or Limits() for queue in step.queues}
+            for queue, limits in self._limits.items():
+                limits.check_groups(step, queue, self._held[queue])
             if step.is_idle:
                 self._check_parked(Rules(step, after, after, self._held), has_lanes=step.has_lanes)
         except Finding as finding:
@@ -119,7 +127,14 @@ class Checker:
         """Return the copies that the publishes of a step must make."""
         copies: dict[int, list[Copy]] = defaultdict(list)
         for message in step.published:
+            for queue in sorted(message.duplicate_in):
+                new = [each for made in copies.values() for each in made if each.queue == queue]
+                earlier = [*self._held[queue].values(), *new]
+                self._limits[queue].check_duplicate(message, rules.options(queue), earlier, step.now_ms)
+                self._totals["duplicates"] += 1
             copies[message.id] = rules.publish(message)
+            for copy in copies[message.id]:
+                self._limits[copy.queue].note_stored(message, step.now_ms)
             if message.is_unroutable and copies[message.id]:
                 raise Finding(LOST, f"{message} has a binding to {copies[message.id][0].queue}")
             for queue in sorted(message.skipped_by):
@@ -214,6 +229,8 @@ def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
     leases = step.delivered.get((copy.queue, copy.id))
     if leases:
         consumer, lease_ms = leases[-1]
+        has_key = copy.has_key and step.queues[copy.queue].options.unique_until == "ack"
+        copy = copy._replace(deliveries=copy.deliveries + len(leases), has_key=has_key)
         copy = copy._replace(attempts=copy.attempts + len(leases), lease=(consumer, step.uptime_ms + lease_ms))
     elif copy.state == "leased" and copy.lease[0] in step.closed and step.uptime_ms < copy.lease[1]:
         copy = copy._replace(attempts=copy.attempts - ((copy.queue, copy.id) not in step.nacked))

@@ -1,6 +1,7 @@
 """Tells the checker what a cluster does. It translates commands, replies and read views, and holds no rule."""
 
 import math
+from bisect import bisect
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -10,7 +11,7 @@ from typing import Any
 from sybline import limits
 from sybline.state_machine import commands, replies, versions
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.header_values import read_cc_keys
+from sybline.state_machine.metadata.header_values import read_cc_keys, read_values
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.reads.statistics import QueueStats
@@ -136,6 +137,10 @@ def _read_options(stats: QueueStats) -> Options:
         exclusive=policy.exclusive,
         auto_delete=policy.auto_delete,
         expires_ms=policy.expires_ms or math.inf,
+        unique_until=policy.unique_until,
+        unique_for_ms=policy.unique_for_ms,
+        group_max_unacked=policy.group_max_unacked,
+        group_token_ms=(policy.group_rate_period_ms or 1_000) / (policy.group_rate_limit or math.inf),
     )
 
 
@@ -153,8 +158,10 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
         applying = [
             each.refused for each in refusals if each.key_number == key_number and each.stored <= seen[key_number]
         ]
+        dropping = [each for each in applying if each.reason is Reason.DUPLICATE]  # They have the bounds of ranges.
+        duplicate_in = frozenset(each.subject for each in dropping if bisect(each.values, seen[key_number]) % 2)
         seen[key_number] += 1
-        reasons = {each.reason for each in applying} - {Reason.SKIPPED}
+        reasons = {each.reason for each in applying} - {Reason.SKIPPED, Reason.DUPLICATE}
         if reasons.issubset(_UNROUTABLE):
             at_ms = machine.log_time_converter.wall_to_timer(marks.deliver_at_ms) if marks.deliver_at_ms else 0
             yield Published(
@@ -165,6 +172,9 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
                 marks.ttl_ms or math.inf,
                 marks.priority,
                 cc=tuple(read_cc_keys(_headers_of(command, number))),
+                group=marks.group,
+                unique_key=read_values(_headers_of(command, number)).headers.get("x-deduplication-header", ""),
+                duplicate_in=duplicate_in,
                 is_unroutable=bool(reasons),
                 skipped_by=frozenset(each.subject for each in applying if each.reason is Reason.SKIPPED),
             )
@@ -220,6 +230,8 @@ def _read_administrator(step: Step, command: object, reply: Any) -> None:
                 change(Topology.with_binding, Binding("", command.routing_key, command.name))
         case commands.DeleteQueue():
             step.deleted.add(command.queue)
+        case commands.ChangeGroups():
+            step.exceptions[command.queue] = command.groups
         case commands.Purge():
             step.purge = Purge(command.queue, _ids(command.positions), command.include_leased, reply.count)
         case commands.Redrive():

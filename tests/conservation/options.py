@@ -30,6 +30,10 @@ class Options:
     exclusive: bool = False
     auto_delete: bool = False
     expires_ms: float = math.inf
+    unique_until: str = ""
+    unique_for_ms: int = 0
+    group_max_unacked: int = 0
+    group_token_ms: float = 0  # The time between two tokens of a group, or 0 without a rate.
 
     @property
     def has_target(self) -> bool:

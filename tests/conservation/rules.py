@@ -41,6 +41,8 @@ class Copy(NamedTuple):
     deaths: Deaths | None = ()  # None after a redrive, about whose history the manual is silent.
     state: str = NEW
     attempts: int = 0  # The deliveries that may have failed.
+    deliveries: int = 0
+    has_key: bool = True  # False once a delivery has freed its unique key (unique-jobs.md).
     lease: tuple[bytes, int] = (b"", 0)  # Its last consumer, and the earliest end of that lease.
     causes: tuple[str, ...] = ()  # The reasons that it may have been parked for.
     late_ms: int = 0  # How long after its delay it became ready. Its TTL may have started that much later.
@@ -127,7 +129,8 @@ class Rules:
     # --- entering ---
     def publish(self, message: Published) -> list[Copy]:
         """Return the copies of a confirmed message (routing.md)."""
-        queues = sorted(self._before.topology.route(message.exchange, message.key, *message.cc) - message.skipped_by)
+        routed = self._before.topology.route(message.exchange, message.key, *message.cc)
+        queues = sorted(routed - message.skipped_by - message.duplicate_in)
         return [Copy(each, message.id, message, message.key, expiry_ms(message, self.options(each))) for each in queues]
 
     def _move(self, copy: Copy, queue: str, key: str, deaths: Deaths | None) -> Copy:

@@ -28,6 +28,7 @@ class Scenario:
         self._possible_odds = odds
         self._rng, self._unit_ms = rng, unit_ms
         self._odds: dict[str, float] = {}
+        self.has_limits = True  # Whether the state version has unique keys and limits for groups.
         self.arguments = {name: self._draw_arguments() for name in AMQP_QUEUES}
         self.kinds = {name: rng.choice(("direct", "fanout", "topic", "topic")) for name in EXCHANGES}
 
@@ -67,7 +68,13 @@ class Scenario:
     def draw_changes(self) -> dict[str, Any]:
         """Return some of the options that can change, except for the dead-letter target."""
         rng = self._rng
-        return self._some(
+        limits = {
+            "unique_until": rng.choice(("delivery", "ack")),
+            "unique_for_ms": rng.choice((0, self.duration_ms())),
+            "group_max_unacked": rng.choice((0, 1, 2)),
+            "group_rate_limit": rng.choice((0, 2, 20)),
+        }
+        return self._some(limits if self.has_limits and self.uses("limits") else {}) | self._some(
             {
                 "max_messages": rng.choice((1, 3, 8, 30)),
                 "max_bytes": rng.choice((0, 50, 150)),
@@ -125,6 +132,10 @@ class Scenario:
     def draw_copies(self) -> dict[str, list[str]]:
         """Return the headers CC and BCC of a message."""
         return self._some({name: self._rng.sample(KEYS, 1) for name in ("CC", "BCC")})
+
+    def draw_unique_key(self) -> dict[str, str]:
+        """Return the header of a unique key, or none."""
+        return self._some({"x-deduplication-header": self._rng.choice("uvw")})
 
     def draw_marks(self) -> dict[str, Any]:
         """Return the options of a message."""

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from tests.conservation.options import Options
 from tests.conservation.routing import Topology
@@ -13,6 +13,15 @@ Deaths = tuple[tuple[str, str, int], ...]  # `dead_letter.deaths`: queue, reason
 Tally = Counter[tuple[str, str]]  # Messages that left a queue, by counter and reason.
 MERGED = "merged"  # No counter has it, because the queue has the message all the same.
 REMOVED, DEAD_LETTERED, REDRIVEN, ACKED = "removed", "dead-lettered", "redriven", "acked"
+LOST, UNEXPECTED, STUCK, MISCOUNTED = "lost", "unexpected", "stuck", "miscounted"
+
+
+class Finding(Exception):
+    """A promise of the manual is broken."""
+
+    def __init__(self, kind: str, text: str) -> None:
+        super().__init__(kind, text)
+        self.kind, self.text = kind, text
 
 
 class Published(NamedTuple):
@@ -28,6 +37,9 @@ class Published(NamedTuple):
     is_unroutable: bool = False
     skipped_by: frozenset[str] = frozenset()
     cc: tuple[str, ...] = ()  # The routing keys in CC and BCC.
+    group: str = ""
+    unique_key: str = ""
+    duplicate_in: frozenset[str] = frozenset()
 
 
 class Listed(NamedTuple):
@@ -82,6 +94,7 @@ class Step:
     used: set[str] = field(default_factory=set)  # Queues that were fetched from or declared.
     subscribed: set[str] = field(default_factory=set)
     deleted: set[str] = field(default_factory=set)
+    exceptions: dict[str, Any] = field(default_factory=dict)  # By queue: groups with their changed limits.
     purge: Purge | None = None
     redrive: Redrive | None = None
     changes: list[Callable[[Topology], Topology]] = field(default_factory=list)

@@ -7,7 +7,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from tests.conservation.checker import LOST, UNEXPECTED, Finding
+from tests.conservation.steps import LOST, UNEXPECTED, Finding
 
 
 @dataclass

@@ -12,13 +12,14 @@ from sybline.state_machine.commands import AnyCommand, DeliveryOptions, EnqueueF
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import AnyReply, Rejected
-from tests.conservation.checker import LOST, MISCOUNTED, STUCK, Finding
 from tests.conservation.observer import Observer
+from tests.conservation.steps import LOST, MISCOUNTED, STUCK, UNEXPECTED, Finding
 from tests.simulation.broker import CALLER, TOKEN
 from tests.simulation.random_users import declare_over_amqp
 from tests.simulation.simulation import simulate
-from tests.support.replicas import FOR_EVER_MS, LEASE_MS, PASSWORD, START_MS, positions_of, ranges_of
+from tests.support.replicas import FOR_EVER_MS, LEASE_MS, PASSWORD, START_MS, frame, header_set, positions_of, ranges_of
 
 
 class Script:
@@ -155,6 +156,28 @@ def test_message_removal_missing_from_the_queue_counters_is_detected(monkeypatch
     with pytest.raises(Finding) as found:
         script.tick(50)
     assert found.value.kind == MISCOUNTED
+
+
+def test_dropping_a_message_whose_unique_key_is_free_is_detected() -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs", unique_until="ack")
+    headers = (join_headers([(1, header_set({"x-deduplication-header": key}))]) for key in "uv")
+    first, other = (frame(CALLER, ("jobs", b""), headers=each) for each in headers)
+    script.do(first)
+    script.do(first)
+    with pytest.raises(Finding, match="its key was free"):
+        script.do(other, instead=first)
+
+
+@pytest.mark.parametrize(("is_paused", "kind"), [(False, STUCK), (True, UNEXPECTED)])
+def test_group_that_is_held_or_served_against_its_limits_is_detected(is_paused: bool, kind: str) -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs")
+    changes = [commands.ChangeGroups(CALLER, "jobs", (("g", (("paused", each),)),)) for each in (False, True)]
+    script.do(changes[is_paused], instead=changes[not is_paused])
+    with pytest.raises(Finding, match=kind):  # noqa: PT012 - each kind is found at another step
+        script.publish("jobs", group="g")
+        script.reject_all("jobs")
 
 
 @pytest.mark.slow

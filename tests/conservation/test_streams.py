@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tests.conservation.checker import Finding
+from tests.conservation.steps import Finding
 from tests.conservation.streams import Reading, StreamLedger
 
 STORED = [("a", 10), ("b", 10), ("c", 10)]

@@ -37,7 +37,7 @@ from sybline.state_machine.commands.batches import ConsumerCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.util.fail_stop import ExitOnError
-from tests.conservation.checker import Finding
+from tests.conservation.steps import Finding
 from tests.simulation.application import OpenEdge
 from tests.simulation.audit import Audit
 from tests.simulation.checked_state import CheckedState

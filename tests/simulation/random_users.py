@@ -70,6 +70,7 @@ class RandomUsers:
     def ask(self, member: Member, machine: StateMachine, now_ms: int, rng: random.Random) -> None:
         """Do something on a member, which has this state and this estimate of log time."""
         self._has_arguments = machine.version >= commands.AddBinding.fields_since["arguments"]
+        self.scenario.has_limits = machine.version >= versions.GROUP_LIMITS
         if not self._is_set_up:
             self._set_up(member, rng)
             return
@@ -118,7 +119,8 @@ class RandomUsers:
         bodies = memoryview(bytes(sum(run.count * run.size_bytes for run in runs)))
         marked = tuple(DeliveryOptions(**each) for each in marks) if any(marks) else ()
         copies = scenario.draw_copies() if version >= versions.COPIES_TRAVEL_TOGETHER else {}
-        headers = join_headers((run.count, header_set(copies) if run.key_number else b"") for run in runs)
+        drawn = [scenario.draw_unique_key() | (copies if run.key_number else {}) for run in runs]
+        headers = join_headers((run.count, header_set(drawn[n]) if drawn[n] else b"") for n, run in enumerate(runs))
         return EnqueueFrame(
             self._caller, keys, tuple(runs), bodies, headers=headers, exchanges=exchanges, delivery_options=marked
         )
@@ -141,6 +143,7 @@ class RandomUsers:
             (8, partial(self._configure, machine, queue)),
             (8, partial(self._redrive, machine, existing)),
             (2, lambda: commands.Purge(caller, queue, rng.random() < 0.3, self._some_messages(machine, queue))),
+            (4 if self.scenario.has_limits else 0, partial(self._change_group, queue)),
             (5, self._bind_another),
             (4, lambda: self._unbind(rng.choice(self._bindings))),
             (1, lambda: commands.DeleteQueue(caller, queue, if_empty=rng.random() < 0.3)),
@@ -179,6 +182,10 @@ class RandomUsers:
         expected = stats.size, stats.retry_limit, stats.max_bytes, stats.options
         features = QueueFeatures(**options.non_limit_options())
         return commands.ConfigureQueue(self._caller, queue, features=features, expected=expected, **options.to_stored())
+
+    def _change_group(self, queue: str) -> AnyCommand:
+        change = self._rng.choice((("paused", True), ("paused", False), ("max_unacked", 2), ("rate_limit", 2)))
+        return commands.ChangeGroups(self._caller, queue, ((self._rng.choice("gh"), (change,)),))
 
     def _redrive(self, machine: StateMachine, existing: list[str]) -> AnyCommand | None:
         rng = self._rng

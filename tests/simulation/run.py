@@ -61,6 +61,7 @@ REPORTED = (
     *(f"dead letters ({reason})" for reason in _DEATHS),
     "runs with delivery commands",
     "confirmed messages",  # This and the following are those of the conservation checker.
+    "duplicates",
     "acked",
     "redriven",
     *(f"dead-lettered {reason}" for reason in _DEATHS),
