@@ -1,4 +1,4 @@
-# The habits of this repository. `make help` lists them; two of them are all a newcomer needs: `make run`, `make test`.
+# The habits of this repository. `make help-all` lists them; two of them are all a newcomer needs: `make run`, `make test`.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 PYTHON ?= python3
@@ -13,24 +13,29 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers bench-survey soak soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help help-all sync run test test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
-# The groups of `make help`, as patterns of targets. Every other target that has a description is among "More tests".
-HELP_START := run|test|check|fmt|docs|clean
+# The groups of `make help-all`, as patterns of targets. Every other target that has a description is among "More tests".
+HELP_START := run|test|test-all|check|fmt|bench|docs|clean
 HELP_CODE := sync|lock|proto|manifest|pictures|rule-logs
 HELP_KUBERNETES := e2e[^ ]*
-HELP_MEASURE := (bench|soak)[^ ]*
 HELP_RELEASE := image|operator-image|release|release-sign|workflows
 # $(call help_group,title,pattern,option of grep)
 help_group = echo '$(1)'; sed -nE 's/^([a-z0-9-]+):.*\#\# /\1 /p' $(MAKEFILE_LIST) | grep -E $(3) '^($(2)) ' \
-  | while read -r target text; do printf '  make %-24s %s\n' "$$target" "$$text"; done
+  | while read -r target text; do printf '  make %-$(HELP_WIDTH)s %s\n' "$$target" "$$text"; done
 
+help: HELP_WIDTH = 9
 help:
 	@$(call help_group,Start here,$(HELP_START))
 	@echo; $(call help_group,Dependencies and generated files,$(HELP_CODE))
-	@echo; $(call help_group,More tests,$(HELP_START)|$(HELP_CODE)|$(HELP_KUBERNETES)|$(HELP_MEASURE)|$(HELP_RELEASE),-v)
+	@echo; echo '`make help-all` also lists the other tests, Kubernetes, images and releases.'
+
+help-all: HELP_WIDTH = 24
+help-all:
+	@$(call help_group,Start here,$(HELP_START))
+	@echo; $(call help_group,Dependencies and generated files,$(HELP_CODE))
+	@echo; $(call help_group,More tests,$(HELP_START)|$(HELP_CODE)|$(HELP_KUBERNETES)|$(HELP_RELEASE),-v)
 	@echo; $(call help_group,Tests on Kubernetes,$(HELP_KUBERNETES))
-	@echo; $(call help_group,Benchmarks and soak tests,$(HELP_MEASURE))
 	@echo; $(call help_group,Images and releases,$(HELP_RELEASE))
 
 # An existing environment keeps its Python. Another one would leave it with a mixture of both.
@@ -60,7 +65,7 @@ $(STAMP): | .venv-tools/.synced
 
 sync: $(STAMP)  ## install everything into .venv, from the hashed lock
 
-run: $(RUNS)  ## three members on loopback: shows a publish, a killed leader and a consume, then serves until Ctrl-C
+run: $(RUNS)  ## three members on loopback: shows a failover, then serves until Ctrl-C
 	@exec $(BIN)/sybline dev --members 3 --data-dir dev_data --demo --restart
 
 QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/promises tests/operator \
@@ -68,7 +73,7 @@ QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker
 test: sync  ## the quick tests; they need only Python and make
 	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" --durations=10 $(QUICK)
 
-test-all:  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
+test-all:  ## all tests but those on Kubernetes; CONTRIBUTING.md lists their tools
 	@$(MAKE) --no-print-directory test
 	@$(MAKE) --no-print-directory -j2 slow-timed slow-beside
 
@@ -121,7 +126,7 @@ proto-check: proto
 	@.venv-tools/bin/python -m pip install -q --disable-pip-version-check --require-hashes -r requirements/lock.txt
 	@touch $@
 
-lock: .venv-tools/.synced  ## resolve the requirements again; versions that still fit stay (UPGRADE=name: raise one)
+lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions that fit; UPGRADE=name raises one
 	$(COMPILE) --all-extras --group dev pyproject.toml -o requirements/dev.txt
 	for extra in broker operator; do \
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
@@ -168,14 +173,11 @@ test-permissions: sync  ## random permissions on all interfaces, and beside rele
 test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
-.PHONY: test-flow bench-flow
+.PHONY: test-flow
 test-flow: sync .venv-tools/.synced  ## the model of queues; flow control's tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences for each of five focuses (default 2000)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/flow $$(grep -o 'dramatiq==[0-9.]*' pyproject.toml)
 	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),2000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
 	  tests/broker/state_machine/queues/test_model.py tests/flow_control/clients.py
-
-bench-flow: sync  ## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); ONLY="rates idle fairness fleet million unused unique keys tenants held"
-	$(BIN)/python -m tests.bench.flow_control $(ONLY)
 
 .PHONY: test-workers e2e-workers
 test-workers: sync .venv-tools/.synced  ## real workers through stops, crashes and outages, against the table in docs/long-jobs.md; K=events, ONLY=workers (a regular expression)
@@ -250,52 +252,49 @@ chaos-members: sync  ## members come and go by the operator's commands while oth
 power: sync  ## as chaos, and a killed member loses all writes that it had not synced; every second time all members
 	$(BIN)/python -m tests.chaos --power-loss $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
-bench: sync  ## throughput, latency, failover and memory beside raw limits of the same run
-	$(BIN)/python -m tests.bench
+# The benchmarks and soak tests, each below its description.
+## the requests and the memory of a backup with 50 and with 8,640 kept ones, also in a write-once bucket
+BENCH.backup-history = tests.bench.backup_history
+## the time of a backup that also deletes the oldest one, with 1 GB and with 10 GB stored (needs 23 GB)
+BENCH.backups = tests.bench.frequent_backups
+## what a member needs to join and to catch up, beside a plain copy; GB=size of the backlog (default 1)
+BENCH.catch-up = tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
+## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
+BENCH.commits = tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
+## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n
+BENCH.connections = tests.bench.connection_storm $(if $(CLIENTS),--clients $(CLIENTS))
+## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); parts: rates idle fairness fleet million unused unique keys tenants held
+BENCH.flow = tests.bench.flow_control $(PARTS)
+## the confirms of one virtual host while another one floods, beside RabbitMQ
+BENCH.neighbour = tests.bench.neighbour
+## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=workers: 8, PLAN=all: 45; takes parts, RELEASE=commit, SECONDS=n
+BENCH.peers = tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) $(if $(SECONDS),--seconds $(SECONDS)) $(if $(PARTS),--only $(PARTS))
+## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)
+BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))
+## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 45 minutes; takes parts, N=jobs
+BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--jobs $(N))
+## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
+BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
+## the memory of three members while connections come and go, for an hour; MINUTES=n
+BENCH.soak-connections = tests.bench.connection_soak $(if $(MINUTES),--minutes $(MINUTES))
+## a member's disk use with 1 to 1,000 streams, and the cost of idle readers; MILLIONS=n messages
+BENCH.stream-background = tests.bench.stream_background --millions $(or $(MILLIONS),1)
+## throughput, latency, failover and memory beside raw limits of the same run; takes parts
+BENCH.suite = tests.bench $(if $(PARTS),--only $(PARTS))
+## the CPU time of compaction's survey with 1 to 1,000 streams; MILLIONS=n messages
+BENCH.survey = tests.bench.survey $(or $(MILLIONS),1)
 
-bench-catch-up: sync  ## what a member needs to join and to catch up, beside a plain copy; GB=size of the backlog (default 1)
-	$(BIN)/python -m tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
-
-.PHONY: bench-commits
-bench-commits: sync  ## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
-	$(BIN)/python -m tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
-
-bench-backups: sync  ## the time of a backup that also deletes the oldest one, with 1 GB and with 10 GB stored (needs 23 GB)
-	$(BIN)/python -m tests.bench.frequent_backups
-
-.PHONY: bench-backup-history
-bench-backup-history: sync  ## the requests and the memory of a backup with 50 and with 8,640 kept ones, also in a write-once bucket
-	$(BIN)/python -m tests.bench.backup_history
-
-bench-repair: sync  ## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)
-	$(BIN)/python -m tests.bench.repair $(if $(GB),--gigabytes $(GB))
-
-bench-connections: sync  ## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n
-	$(BIN)/python -m tests.bench.connection_storm $(if $(CLIENTS),--clients $(CLIENTS))
-
-bench-neighbour: sync  ## the confirms of one virtual host while another one floods, beside RabbitMQ
-	$(BIN)/python -m tests.bench.neighbour
-
-.PHONY: bench-scaling
-bench-scaling: sync  ## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 45 minutes; ONLY="names", N=jobs
-	$(BIN)/python -m tests.bench.scaling $(if $(ONLY),--only $(ONLY)) $(if $(N),--jobs $(N))
-
-bench-survey: sync  ## the CPU time of compaction's survey with 1 to 1,000 streams; MILLIONS=n messages
-	$(BIN)/python -m tests.bench.survey $(or $(MILLIONS),1)
-
-.PHONY: bench-stream-background
-bench-stream-background: sync  ## a member's disk use with 1 to 1,000 streams, and the cost of idle readers; MILLIONS=n messages
-	$(BIN)/python -m tests.bench.stream_background --millions $(or $(MILLIONS),1)
-
-soak: sync  ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
-	$(BIN)/python -m tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
-
-soak-connections: sync  ## the memory of three members while connections come and go, for an hour; MINUTES=n
-	$(BIN)/python -m tests.bench.connection_soak $(if $(MINUTES),--minutes $(MINUTES))
-
-bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=workers: 8, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
-	$(BIN)/python -m tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) \
-	  $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
+BENCH = BENCH.$(firstword $(ONLY))
+PARTS = $(wordlist 2,$(words $(ONLY)),$(ONLY))
+bench: $(if $(ONLY),sync)  ## list the benchmarks and soak tests; ONLY=name runs one
+ifeq ($(strip $(ONLY)),)
+	@echo 'make bench ONLY=name runs one of these, and ONLY="name part…" only some of its parts:'
+	@awk '/^BENCH\./ { printf "  %-18s %s\n", substr($$1, 7), text } { text = substr($$0, 4) }' $(MAKEFILE_LIST)
+else
+	$(if $($(BENCH)),,$(error there is no benchmark $(firstword $(ONLY)); `make bench` lists them))
+	$(if $(PARTS),$(if $(findstring PARTS,$(value $(BENCH))),,$(error $(firstword $(ONLY)) has no parts such as $(PARTS))))
+	$(BIN)/python -m $($(BENCH))
+endif
 
 examples: sync  ## the programs of docs/examples: built and run against a member
 	$(BIN)/pytest --durations=3 tests/examples
@@ -358,7 +357,7 @@ e2e-workers-here:
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
-manifest: sync  ## write what is generated from the version, the resource definition and the charts (needs helm)
+manifest: sync  ## write what is generated from the version, the CRDs and the charts (needs helm)
 	$(BIN)/python -m charts.generate
 
 TAG ?= $(shell sed -nE 's/^version = "([^"]+)".*/\1/p' pyproject.toml)

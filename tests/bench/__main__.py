@@ -1,4 +1,4 @@
-"""`make bench`: what the cluster does beside what the machine can do, in one run, as markdown.
+"""`make bench ONLY=suite`: what the cluster does beside what the machine can do, in one run, as markdown.
 
     python -m tests.bench [--only NAME ...] [--seconds N] [--messages N] [--members N] [--directory DIR]
     python -m tests.bench --only backlog-small backlog-large delays install logins pauses soak [--scale 0.1]

@@ -1,4 +1,4 @@
-"""`make bench-backup-history`: the requests and the memory of a backup with 50 and with 8,640 backups in the bucket.
+"""`make bench ONLY=backup-history`: the requests and the memory of a backup with 50 and with 8,640 kept ones.
 
 The cluster is one idle member. The earlier backups are made up: one every five minutes, each with the 1,280 chunks of
 10 GiB that all share and three of its own, and one a day verified. The write-once bucket also has the four locks that

@@ -1,4 +1,4 @@
-"""`make bench-catch-up`: what a member needs to join and to catch up, beside a plain copy over the same link.
+"""`make bench ONLY=catch-up`: what a member needs to join and to catch up, beside a plain copy over the same link.
 
 The cluster is one voter and one learner, so the disk needs twice the backlog. A plain copy sends the leader's files
 through one TCP connection, writes them, and syncs them at the end.

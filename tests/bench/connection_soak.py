@@ -1,4 +1,4 @@
-"""`make soak-connections`: the memory of three members with TLS, while connections come and go on every listener.
+"""`make bench ONLY=soak-connections`: the memory of members with TLS, while connections come and go on every listener.
 
 Bounded caches fill at first, so the slope is that of the second half. It fails after an error or an election.
 """

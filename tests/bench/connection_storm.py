@@ -1,4 +1,4 @@
-"""`make bench-connections`: the longest pause of a leader while many TLS clients connect and log in, and then vanish.
+"""`make bench ONLY=connections`: the longest pause of a leader while many TLS clients connect, log in and vanish.
 
 A pause is the time of one request on an open connection, which takes several turns of the event loop. It is also given
 in CPU time of the loop's thread, which depends little on the machine's load. It fails after an error or an election.

@@ -1,4 +1,4 @@
-"""`make bench-flow`: the accuracy and the cost of flow control and unique jobs, on three members."""
+"""`make bench ONLY=flow`: the accuracy and the cost of flow control and unique jobs, on three members."""
 
 import argparse
 import asyncio

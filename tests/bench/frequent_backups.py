@@ -1,4 +1,4 @@
-"""`make bench-backups`: the time of a backup after the same change, with 1 GB and with 10 GB stored.
+"""`make bench ONLY=backups`: the time of a backup after the same change, with 1 GB and with 10 GB stored.
 
 It uses one member and a directory as the store. It measures the whole command in the steady state, in which each run
 also deletes the oldest backup.

@@ -1,4 +1,4 @@
-"""`make bench-neighbour`: how long one virtual host waits for a confirm while another one floods the broker.
+"""`make bench ONLY=neighbour`: how long one virtual host waits for a confirm while another one floods the broker.
 
 Sybline and RabbitMQ each run as one node, with quorum queues. The flood sends as fast as the broker reads.
 """

@@ -1,4 +1,4 @@
-"""`make bench-repair`: the time of a restart beside release 0.5.0, and what the repair of one record transfers.
+"""`make bench ONLY=repair`: the time of a restart beside release 0.5.0, and what the repair of one record transfers.
 
 The cluster is one voter and one learner, so the disk needs twice the backlog. The voter runs release 0.5.0 at first,
 which keeps the learner's directory readable for both programs.

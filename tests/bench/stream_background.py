@@ -1,4 +1,4 @@
-"""`make bench-stream-background`: what streams cost a real member in disk space, and idle readers in CPU time."""
+"""`make bench ONLY=stream-background`: what streams cost a real member in disk space, and idle readers in CPU time."""
 
 import argparse
 import asyncio

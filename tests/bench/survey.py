@@ -1,4 +1,4 @@
-"""`make bench-survey`: the CPU time of compaction's survey, over interleaved streams whose indexes are on disk."""
+"""`make bench ONLY=survey`: the CPU time of compaction's survey, over interleaved streams whose indexes are on disk."""
 
 import gc
 import sys

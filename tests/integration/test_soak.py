@@ -1,4 +1,4 @@
-"""The short form of `make soak`, and a job that outlives its member."""
+"""The short form of `make bench ONLY=soak`, and a job that outlives its member."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""`make soak`: workers and readers through shortened timers, rolling restarts and rotating credentials.
+"""`make bench ONLY=soak`: workers and readers through shortened timers, rolling restarts and rotating credentials.
 
 Members and workers restart in turn during the first part. In the second, probes wait for the timers that workers
 do not reach. In the third, only the workers run, so that growth shows.

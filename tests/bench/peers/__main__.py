@@ -1,4 +1,4 @@
-"""`make bench-peers`: Sybline beside NATS JetStream and RabbitMQ, in one run, as Markdown.
+"""`make bench ONLY=peers`: Sybline beside NATS JetStream and RabbitMQ, in one run, as Markdown.
 
     python -m tests.bench.peers [--plan NAME] [--only NAME ...] [--release COMMIT] [--seconds N] [--series N]
 

@@ -1,4 +1,4 @@
-"""`make bench-scaling`: checks that a message costs the same with ten times the backlog or the consumers."""
+"""`make bench ONLY=scaling`: checks that a message costs the same with ten times the backlog or the consumers."""
 
 import argparse
 import asyncio

@@ -1,4 +1,4 @@
-"""The short form of `make bench-scaling`: small sizes and small caches, and function calls instead of CPU time."""
+"""The short form of `make bench ONLY=scaling`: small sizes and small caches, and function calls instead of CPU time."""
 
 import pytest
 
