@@ -64,7 +64,7 @@ from sybline_operator.planning.steps import (
 )
 from sybline_operator.planning.storage_class import moving_to_status
 from sybline_operator.resource.parsing import SpecError, check_references, parse_minimal_spec, parse_spec
-from sybline_operator.resource.spec import ClusterSpec
+from sybline_operator.resource.spec import AdminLoginValue, ClusterSpec
 from sybline_operator.status import (
     Condition,
     build_cluster_status,
@@ -76,7 +76,7 @@ from sybline_operator.status import (
     with_memory_warning,
     with_unready_reason,
 )
-from sybline_operator.tls.reconciler import CertificateReconciler
+from sybline_operator.tls.reconciler import CertificateReconciler, Report
 
 API_VERSION = f"{GROUP}/{VERSION}"
 _UNKNOWN: Final = ClusterSpec()  # Placeholder for a spec that cannot be used at all.
@@ -148,6 +148,20 @@ def _read_spec(raw: Json, names: Names) -> tuple[ClusterSpec, str]:
         return _UNKNOWN, refused
 
 
+@dataclass(frozen=True, slots=True)
+class _Outcome:
+    """What a reconcile has seen, planned and done."""
+
+    seen: ObservedCluster
+    goal: Goal
+    pending: PendingRestart | None
+    plan: Plan
+    children: list[Condition]
+    done: str  # The message of the step.
+    error: str
+    is_invalid: bool  # The API server has rejected the step as invalid.
+
+
 class _Reconcile:
     def __init__(
         self, context: Context, body: Json, wanted: Wanted, refused: str, definitions: DefinitionsFileCheck
@@ -156,6 +170,7 @@ class _Reconcile:
         self._wrong_definitions = definitions.problems
         # The reasons with which only a user can help this time. A missing file or Secret may still come.
         self._certain = {Refusal.SPEC_REFUSED} if refused or (definitions.digest and definitions.problems) else set()
+        self._certain.add(Refusal.LOGIN_REFUSED)  # Unless a reset or the administrator's Secret is awaited.
         self._refused = refused
         self._may_act = not wanted.spec.paused and not refused
         self._api = context.api
@@ -171,87 +186,85 @@ class _Reconcile:
         self._unwritten = ""  # why the API server could not write some objects
 
     def run(self) -> float:
-        wanted, spec = self._wanted, self._wanted.spec
         certificates = self._build_certificate_reconciler()
         certificates.prepare()
-        names = wanted.names
-        observing = observe(
-            self._api,
-            names,
-            self._body,
-            spec=spec,
-            now=self._context.now(),
-            new_admin=certificates.new_admin,
-        )
+        names, spec, now = self._wanted.names, self._wanted.spec, self._context.now()
+        observing = observe(self._api, names, self._body, spec=spec, now=now, new_admin=certificates.new_admin)
         with observing as (seen, admin):
             members = [(pod.ip, HTTP_PORT) for pod in seen.pods if pod.ready and pod.ip]
             self._context.follow((names.namespace, names.cluster), members)
             if not self._resource_still_exists(as_read=True):
                 return limits.REQUEUE_S
-            if self._body.get("status", {}).get("leader"):
-                self._patch_status_early(
-                    {"leader": seen.leader}
-                )  # the rest of a reconcile may take seconds while a node is lost
-            goal, pending = self._goal(seen)
-            resetting, missing = "", []
-            if self._may_act:
-                self._patch_status_early({"movingToStorageClass": moving_to_status(goal, seen)})
-                reset = AdminReset(
-                    self._api, wanted, record=self._patch_status_early, notify=self._recorder.record_event
-                )
-                if resetting := reset.advance(self._body, seen):
-                    seen = replace(seen, locked_out=resetting)
-                missing = list(dict.fromkeys(self._ensure_pod_prerequisites(seen)))
-            children = (
-                self._apply_children(seen, missing) if self._may_act else self._child_conditions_while_suspended(seen)
-            )
-            plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
-            if self._may_act:
-                plan = self._restore(plan, seen)
-            done, error, is_invalid = self._execute_step(plan, admin, seen)
+            outcome = self._act(seen, admin)
         if not self._resource_still_exists():  # the step may have taken seconds
             return limits.REQUEUE_S
-        report = certificates.finish(seen)
+        report = certificates.finish(outcome.seen)
+        status, facts = self._build_status(outcome, report)
+        backups = self._reconcile_backups(outcome.seen, facts)
+        self._complete_status(status, facts, outcome, backups)
+        refresh_s = self._write_status(status, facts)
+        return _choose_delay_s(outcome, facts, report, backups, refresh_s)
+
+    def _act(self, seen: ObservedCluster, admin: BrokerAdmin | None) -> _Outcome:
+        """Repair the objects, plan, and take at most one step."""
+        if self._body.get("status", {}).get("leader"):  # The rest may take seconds while a node is lost.
+            self._patch_status_early({"leader": seen.leader})
+        goal, pending = self._goal(seen)
+        if self._may_act:
+            self._patch_status_early({"movingToStorageClass": moving_to_status(goal, seen)})
+            seen = self._reset_admin(seen)
+            missing = list(dict.fromkeys(self._ensure_pod_prerequisites(seen)))
+            children = self._apply_children(seen, missing)
+        else:
+            missing, children = [], self._child_conditions_while_suspended(seen)
+        plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
+        if self._may_act:
+            plan = self._restore(plan, seen)
+        return _Outcome(seen, goal, pending, plan, children, *self._execute_step(plan, admin, seen))
+
+    def _build_status(self, outcome: _Outcome, certificates: Report) -> tuple[Json, list[Condition]]:
+        """Return the status and the conditions of the members, their certificates and the other objects."""
         status, facts = build_cluster_status(
-            seen,
-            plan,
-            goal,
+            outcome.seen,
+            outcome.plan,
+            outcome.goal,
             generation=self._body["metadata"]["generation"],
-            pending=pending,
-            last_error=error,
-            done=done,
+            pending=outcome.pending,
+            last_error=outcome.error,
+            done=outcome.done,
             unwritten=self._unwritten,
         )
-        if isinstance(plan.step, RecordFounding | FinishRecovery):
-            status |= _bootstrap_status(plan.step)
+        if isinstance(outcome.plan.step, RecordFounding | FinishRecovery):
+            status |= _bootstrap_status(outcome.plan.step)
         if not self._refused:
-            status["amqp"] = spec.amqp.to_status()
-        status["image"] = status["image"] or self._as_rolled_out(seen).image
-        report.add_to(status, facts)
-        facts += children
-        backups = self._reconcile_backups(seen, facts)
+            status["amqp"] = self._wanted.spec.amqp.to_status()
+        status["image"] = status["image"] or self._as_rolled_out(outcome.seen).image
+        certificates.add_to(status, facts)
+        return status, facts + outcome.children
+
+    def _complete_status(self, status: Json, facts: list[Condition], outcome: _Outcome, backups: BackupReport) -> None:
+        """Add the backups, and then what sums up all conditions: Ready, Stalled and the phase."""
         status["backup"] = backups.status
         facts += backups.conditions
-        if invalid := [text for text in (is_invalid and error, backups.invalid) if text]:
-            facts.append(
-                _invalid_spec_condition([*(fact.message for fact in children if fact.type == "SpecValid"), *invalid])
-            )
-        ready = ready_condition(facts)
+        invalid = [outcome.error] if outcome.is_invalid else []
+        if backups.invalid:
+            invalid.append(backups.invalid)
         if invalid:
+            earlier = [fact.message for fact in outcome.children if fact.type == "SpecValid"]
+            facts.append(_invalid_spec_condition(earlier + invalid))
             self._certain.add(Refusal.SPEC_REFUSED)
-        if not resetting and not any(text.startswith("spec.adminSecretName") for text in missing):
-            self._certain.add(Refusal.LOGIN_REFUSED)
+        ready = ready_condition(facts)
         facts += [ready, stalled_condition(facts, certain=self._certain)]
-        if plan.step is None and not (goal.paused or goal.spec_refused):
-            status["phase"] = with_unready_reason(status["phase"], ready, is_done=plan.is_done)
+        if outcome.plan.step is None and self._may_act:
+            status["phase"] = with_unready_reason(status["phase"], ready, is_done=outcome.plan.is_done)
         status["phase"] = with_memory_warning(status["phase"], facts)
-        refresh_s = self._write_status(status, facts)
-        if not report.is_quiet:
-            return limits.REQUEUE_S
-        if backups.is_running:
-            refresh_s = min(refresh_s, limits.RECONCILE_DEGRADED_S)
-        waits_for_user = goal.paused or is_invalid or plan.refusal in FOR_THE_USER
-        return min(refresh_s, requeue_after_s(facts, is_done=plan.is_done, waits_for_user=waits_for_user))
+
+    def _reset_admin(self, seen: ObservedCluster) -> ObservedCluster:
+        reset = AdminReset(self._api, self._wanted, record=self._patch_status_early, notify=self._recorder.record_event)
+        if resetting := reset.advance(self._body, seen):
+            self._certain.discard(Refusal.LOGIN_REFUSED)
+            return replace(seen, locked_out=resetting)
+        return seen
 
     def _restore(self, plan: Plan, seen: ObservedCluster) -> Plan:
         restore = Restore(
@@ -423,7 +436,10 @@ class _Reconcile:
     def _ensure_pod_prerequisites(self, seen: ObservedCluster) -> Iterator[str]:
         """Create the generated Secrets, and yield each missing or invalid input that would keep pods from starting."""
         yield from self._apply_secrets(seen)
-        yield from find_secret_problems(self._api, self._wanted)
+        for value, problem in find_secret_problems(self._api, self._wanted):
+            if isinstance(value, AdminLoginValue):
+                self._certain.discard(Refusal.LOGIN_REFUSED)
+            yield problem
         yield from self._wrong_definitions
 
     # --- objects whose changes restart no member ---
@@ -475,16 +491,12 @@ class _Reconcile:
         api, wanted = self._api, self._wanted
         needed = pdb_min_available(wanted.spec.replicas, seen)
         policy = wanted.spec.network_policy
-        writes: list[Callable[[], object]] = [
-            partial(apply_if_changed, api, wanted.names, body)
-            for body in (
-                disruption.service_account(wanted),
-                network.peer_service(wanted),
-                self._config_map(seen),
-                *([network.network_policy(wanted)] if policy.enabled else []),
-                *([] if needed is None else [disruption.disruption_budget(wanted, pods_needed=needed)]),
-            )
-        ]
+        bodies = [disruption.service_account(wanted), network.peer_service(wanted), self._config_map(seen)]
+        if policy.enabled:
+            bodies.append(network.network_policy(wanted))
+        if needed is not None:
+            bodies.append(disruption.disruption_budget(wanted, pods_needed=needed))
+        writes: list[Callable[[], object]] = [partial(apply_if_changed, api, wanted.names, body) for body in bodies]
         if needed is None:
             writes.append(partial(delete_if_owned, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
         if not policy.enabled:
@@ -517,6 +529,18 @@ class _Reconcile:
 
 def _invalid_spec_condition(why: Iterable[str]) -> Condition:
     return Condition("SpecValid", False, Refusal.SPEC_REFUSED, "; ".join(why))
+
+
+def _choose_delay_s(
+    outcome: _Outcome, facts: list[Condition], certificates: Report, backups: BackupReport, refresh_s: float
+) -> float:
+    """Return the seconds until the next reconcile. The status needs one within `refresh_s`."""
+    if not certificates.is_quiet:
+        return limits.REQUEUE_S
+    if backups.is_running:
+        refresh_s = min(refresh_s, limits.RECONCILE_DEGRADED_S)
+    waits_for_user = outcome.goal.paused or outcome.is_invalid or outcome.plan.refusal in FOR_THE_USER
+    return min(refresh_s, requeue_after_s(facts, is_done=outcome.plan.is_done, waits_for_user=waits_for_user))
 
 
 def requeue_after_s(facts: Iterable[Condition], *, is_done: bool, waits_for_user: bool = False) -> float:

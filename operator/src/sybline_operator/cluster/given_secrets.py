@@ -22,8 +22,8 @@ class _JsonWebKeySet(msgspec.Struct):
     keys: list[object]
 
 
-def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
-    """Yield why members could not start: a Secret or a key is missing, or a value cannot be used.
+def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[tuple[SecretValue, str]]:
+    """Yield each value that would keep members from starting, and why: it is missing, or cannot be used.
 
     Raises:
         ApiError: the API server does not respond.
@@ -38,7 +38,7 @@ def find_secret_problems(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
             if reason := _why_unusable(value.setting, found):
                 raise ValueError(f"has no usable {value.key}: {reason}")
         except ValueError as error:
-            yield f"{value.field}: the Secret {value.secret} {error}"
+            yield value, f"{value.field}: the Secret {value.secret} {error}"
 
 
 def _read_secret_value(value: SecretValue, secret: Json | None) -> bytes:

@@ -387,11 +387,15 @@ class ClusterSpec(SchemaModel):
         }
 
 
+class AdminLoginValue(SecretValue):
+    """The name or the password with which the operator logs in."""
+
+
 def required_secret_values(spec: ClusterSpec) -> Iterator[SecretValue]:
     """Yield the values from user-provided Secrets that members need in order to start."""
     if spec.admin_secret_name:
         yield from (
-            SecretValue("spec.adminSecretName", spec.admin_secret_name, key) for key in ("username", "password")
+            AdminLoginValue("spec.adminSecretName", spec.admin_secret_name, key) for key in ("username", "password")
         )
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)
