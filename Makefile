@@ -105,6 +105,7 @@ fmt: sync  ## format the code and correct lint errors where that is possible
 
 lint: sync
 	$(BIN)/ruff check . && $(BIN)/ruff format --check .
+	$(BIN)/python -m tests.complexity
 	$(BIN)/oxlint broker/src/sybline/console/static
 
 types: sync
