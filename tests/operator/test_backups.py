@@ -20,7 +20,7 @@ from tests.operator.desired import NAMES, wanted
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_once, settle
 from tests.operator.planner_loop import settle as settle_world
 from tests.operator.world import World
-from tests.support.backup_jobs import BACKUP, JOBS, RESTORE, S3, begin_restore, end_job
+from tests.support.backup_jobs import BACKUP, BUCKET, JOBS, RESTORE, begin_restore, end_job
 
 SEED = f"{ROOT}/configmaps/orders-seed"
 REQUEST = "/apis/sybline.io/v1alpha1/namespaces/shop/syblinebackups/now"
@@ -195,10 +195,10 @@ def test_verification_updates_status_and_metrics_without_counting_as_a_backup(ku
 )
 def test_backup_resource_expires_once_its_backup_is_pruned(kube: Kube, later: Json, phase: str) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
-    status = {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"}
+    status = {"phase": "Completed", "id": RESULT["id"], "location": BUCKET["url"], "clusterUid": "a"}
     conditions = [{"type": "Ready", "status": "True", "lastTransitionTime": NOW}]
     add_request(kube, status={**status, "conditions": conditions})
-    end_job(kube, f"{JOBS}/later", "backup", {**RESULT, "location": S3["url"], "cluster_uid": "a", **later})
+    end_job(kube, f"{JOBS}/later", "backup", {**RESULT, "location": BUCKET["url"], "cluster_uid": "a", **later})
     reconcile_once(kube)
     assert kube.objects[REQUEST]["status"]["phase"] == phase
 
@@ -207,11 +207,11 @@ def test_backup_resource_expires_once_its_backup_is_pruned(kube: Kube, later: Js
     ("source", "expected"),
     [
         ({"ifNone": "Empty"}, ["shop.orders"]),
-        ({"s3": {**S3, "url": f"{S3['url']}/"}}, ["shop.orders"]),
+        ({"s3": {**BUCKET, "url": f"{BUCKET['url']}/"}}, ["shop.orders"]),
         ({"clusterId": "shop.old"}, ["shop.old"]),
         ({"backup": RESULT["id"]}, []),
-        ({"s3": {**S3, "url": "s3://other"}}, []),
-        ({"s3": {**S3, "url": "s3://other"}, "ifNone": "Empty"}, ["*"]),
+        ({"s3": {**BUCKET, "url": "s3://other"}}, []),
+        ({"s3": {**BUCKET, "url": "s3://other"}, "ifNone": "Empty"}, ["*"]),
     ],
 )
 def test_restore_is_limited_to_the_clusters_own_backups_unless_a_source_is_specified(

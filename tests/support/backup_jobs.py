@@ -6,8 +6,8 @@ from sybline_operator.json_object import Json
 from tests.operator.desired import NAMES
 from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, Kube, settle
 
-S3 = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
-BACKUP = {"s3": S3, "schedule": "@daily"}
+BUCKET = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
+BACKUP = {"s3": BUCKET, "schedule": "@daily"}
 JOBS = "/apis/batch/v1/namespaces/shop/jobs"
 RESTORE = f"{JOBS}/orders-restore"
 
