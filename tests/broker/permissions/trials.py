@@ -325,7 +325,7 @@ def _find(attempt: Attempt, response: str) -> Outcome:
 @contextlib.asynccontextmanager
 async def serving_trials(directory: Path, version: int) -> AsyncIterator[Trials]:
     roles = ", ".join(f"{each}={each}, {each}eu={each}@eu" for each in (*CUSTOM, *BUILT_IN))
-    with mock.patch("tests.support.amqp.serving_api", partial(serving_api, version=version)):
+    with mock.patch("tests.support.amqp.serving_api", lambda **given: serving_api(**given | {"version": version})):
         async with (
             serving_logins(directory, oidc={"roles": roles}) as site,
             site.api.client() as admin,
