@@ -32,7 +32,10 @@ class SideTable(ABC, Generic[T]):
 
     @abstractmethod
     def on_move(self, queue: Queue, table: T, spans: Sequence[MessageRange], to: str) -> None:
-        """Messages were delivered (LEASED), requeued (READY), or have become DELAYED or PARKED."""
+        """Messages were delivered (LEASED), requeued (READY), or have become DELAYED or PARKED.
+
+        A requeue with a delay is reported twice: as DELAYED, and as READY when the delay ends.
+        """
 
     @abstractmethod
     def on_remove(self, queue: Queue, table: T, key: int, end: int) -> None:
