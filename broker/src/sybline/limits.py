@@ -52,7 +52,8 @@ HEADER_SETS_MAX: Final = 10_000  # The most distinct header sets in a frame. Val
 MARKED_ROWS_MAX: Final = 1_000  # The most rows of a frame that has delays, TTLs, priorities or groups.
 
 # --- Delivery features ---
-DELAY_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest delay of a publish (F-1).
+DELAY_MS_MAX: Final = 731 * 24 * 3_600 * 1000  # The longest delay of a publish: two years, with a leap day (F-1).
+BACKOFF_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest delay of a retry (F-5).
 TTL_MS_MAX: Final = 10 * 365 * 24 * 3_600 * 1000  # The longest TTL of a message or a queue.
 TTL_MS_MIN: Final = 50  # A shorter TTL counts as this one, because a lease may need a commit (F-3).
 PRIORITY_MAX: Final = 255  # The highest priority of a message.
@@ -66,6 +67,7 @@ GROUP_EXCEPTIONS_MAX: Final = 10_000  # The most groups of a queue that are paus
 GROUPS_PER_CHANGE_MAX: Final = 1_000  # The most groups that one call changes.
 GROUP_BUCKETS_MAX: Final = 1_000_000  # Beyond so many groups with used tokens, a queue forgets the empty ones (F-20).
 UNIQUE_KEYS_MAX: Final = 2_000_000  # The most unique keys that are taken in one queue (F-19).
+KEY_HOLDERS_PER_COMMAND_MAX: Final = 100  # The messages with one unique key that a command changes (F-23).
 UNIQUE_FOR_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest time for which a publish takes its unique key.
 PARKED_ROUTES_MAX: Final = 10_000  # Dead letters pass the parked ones of this many other routes of their queue (D-11).
 PARKED_HEADER_BYTES_MAX: Final = 4 * MIB  # The same for the headers on which these routes depend.

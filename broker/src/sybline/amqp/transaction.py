@@ -72,7 +72,7 @@ class Transaction:
         machine = self._client.machine()
         for tag, (owner, position) in acks.taken:
             self._postponed[owner, acks.verdict].append((tag, (owner, position)))
-            if acks.verdict != "requeue" and machine.queue_options(owner.consumer.key).unique_until == "ack":
+            if acks.verdict != "requeue" and machine.ack_frees_key(owner.consumer.key):
                 self._with_keys[owner].append(PositionRange(position, 1))
 
     async def _prepare_for(self, message: PendingPublish, added: Headroom, has_failed: Callable[[], bool]) -> None:

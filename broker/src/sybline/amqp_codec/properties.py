@@ -11,6 +11,10 @@ DELAY_HEADER: Final = "x-delay"
 DELIVERY_COUNT_HEADER: Final = "x-delivery-count"
 GROUP_HEADER: Final = "x-sybline-group"
 UNIQUE_KEY_HEADER: Final = "x-deduplication-header"
+UNIQUE_UNTIL_HEADER: Final = "x-unique-until"
+UNIQUE_FOR_HEADER: Final = "x-unique-for"
+UNIQUE_RETRY_HEADER: Final = "x-unique-retry"
+UNIQUE_REPLACE_HEADER: Final = "x-unique-replace"
 # Of a moved message: its exchange, its routing key, and whether it had a header table. A capability has the same name.
 ORIGIN_HEADER: Final = "x-sybline-origin"
 # In the order of their flags: the size of a number, or the negative size of the length before a string or a table.

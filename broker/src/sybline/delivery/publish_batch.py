@@ -22,14 +22,13 @@ _size_bytes = attrgetter("size_bytes")
 class ApplyCostBudget:
     """Tracks the estimated cost of applying a publish log entry while it is built, against the per-entry limit."""
 
-    __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost", "reads_unique_keys")
+    __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost")
 
     def __init__(self, vhost: VhostReads, caller: Caller, *, is_marked: bool) -> None:
         self._vhost, self._caller, self._is_marked = vhost, caller, is_marked
         self._costs: dict[tuple[str, str, bytes], int] = {}  # Of one run.
         self._steps = 0
         self.cost = 0.0
-        self.reads_unique_keys = False  # A queue of some destination does, so each change of headers may end a run.
 
     def spend(self, destination: tuple[str, str, bytes], runs: float) -> bool:
         """Add the cost of publishing to a destination, and return whether the entry is still within its cost limit.
@@ -50,7 +49,6 @@ class ApplyCostBudget:
             cost = self._costs[destination] = self._vhost.enqueue_cost_per_run(
                 key, exchange, headers, is_marked=self._is_marked
             )
-            self.reads_unique_keys |= self._vhost.reads_unique_keys(key, exchange, headers)
         self.cost += cost * runs
         return self.cost <= limits.PUBLISH_COST_MAX
 

@@ -121,7 +121,7 @@ class QueueOptions:
     retry_delay_ms: int | None = _option(
         Duration(
             since=3,
-            maximum=limits.DELAY_MS_MAX,
+            maximum=limits.BACKOFF_MS_MAX,
             zero="no backoff",
             applies_to_dead_letters=True,
             label="Retry delay",
@@ -132,7 +132,7 @@ class QueueOptions:
         Duration(
             since=3,
             minimum=1,
-            maximum=limits.DELAY_MS_MAX,
+            maximum=limits.BACKOFF_MS_MAX,
             default=3_600_000,
             applies_to_dead_letters=True,
             label="Max retry delay",

@@ -12,6 +12,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters, moving, wa
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.removal import LOST
 from sybline.state_machine.queues.structures import group_slots
+from sybline.state_machine.queues.structures.digest_table import INDEXED
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.state import State
@@ -121,8 +122,10 @@ def _check_unique_keys(queue: Queue) -> None:
         return
     queue.unique.of_messages.check_invariants()
     queue.unique.recent.check_invariants()
-    for key, _, is_taken in queue.unique.of_messages.dump():
-        assert not (is_taken and queue.parked.spans.at(key)), "a dead letter frees its unique key (F-19)"
+    queue.unique.own_windows.check_invariants()
+    assert [row[0] for row in queue.unique.own_windows.dump()] == [row[0] for row in queue.unique.own_ends]
+    for key, _, flags in queue.unique.of_messages.dump():
+        assert not (flags & INDEXED and queue.parked.spans.at(key)), "a dead letter frees its unique key (F-19)"
 
 
 def _ranges(spans: RangeSet) -> list[tuple[int, int]]:

@@ -19,7 +19,7 @@ from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
 from sybline.state_machine.owners import owned
 from sybline.state_machine.queues import admin as queues
-from sybline.state_machine.queues import flow_changes, lost_messages
+from sybline.state_machine.queues import flow_changes, lost_messages, waiting_jobs
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import acks, renewal, subscriptions
@@ -139,6 +139,9 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Tick: expiry.decide_tick,
     commands.DeclareQueue: queues.decide_declare_queue,
     commands.DeleteQueue: queues.decide_delete_queue,
+    commands.CancelByKey: waiting_jobs.decide_cancel_by_key,
+    commands.FreeKey: waiting_jobs.decide_free_key,
+    commands.RunNow: waiting_jobs.decide_run_now,
     commands.Purge: queues.decide_purge,
     commands.Redrive: redrive.decide_redrive,
     commands.RouteDeadLetters: unparking.decide_route_dead_letters,

@@ -237,6 +237,11 @@ class State:
         self.version = version
         for vhost in self.vhosts.values():
             vhost.exchanges.set_version(version)
+        for queue in self.queues.values():
+            self._set_queue_rules(queue)
+
+    def _set_queue_rules(self, queue: Queue) -> None:
+        queue.ranks_groups = self.version >= versions.PRIORITIES_IN_GROUPS
 
     @property
     def timer_ms(self) -> int:
@@ -252,6 +257,7 @@ class State:
 
     def index_queue(self, queue: Queue) -> None:
         """Index a queue by name, key and number, and add its bytes to its virtual host's usage."""
+        self._set_queue_rules(queue)
         vhost = self.vhosts[queue.vhost]
         vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
         if queue.history is not None:

@@ -27,3 +27,28 @@ def late_ack_fails_in_a_backoff_and_under_a_group_rate(log):
         log.one_tick(2_000)
         assert log.settle(log.root, name, held).failed
         log.do(c.Purge(log.root, name, include_leased=False))
+
+
+@before("OWN_UNIQUE_RULES")
+def only_the_options_of_the_first_queue_make_a_message_unique(log):
+    log.queue("q", unique_until="ack")
+    log.queue("delay", message_ttl_ms=1_000, dead_letter_routing_key="q")
+    for name in ("delay", "q"):
+        log.send(name, (b"job",) * 3, headers={"x-deduplication-header": "k", "x-unique-until": "delivery"})
+    log.one_tick(2_000)
+    assert len(log.ids("q")) == 4
+
+
+@before("LONG_DELAYS")
+def delay_of_more_than_30_days_is_rejected(log):
+    log.queue("q")
+    log.send("q", deliver_at_ms=log.now_ms + 32 * 86_400_000)
+    assert log.ids("q") == []
+
+
+@before("PRIORITIES_IN_GROUPS")
+def group_with_several_slots_ignores_priorities(log):
+    log.queue("q", max_priority=9, group_max_unacked=2)
+    for priority in (0, 9):
+        log.send("q", group="acme", priority=priority)
+    assert log.fetch(log.root, "q") == log.ids("q")

@@ -20,10 +20,11 @@ from sybline.api.messaging.publish_options import (
     read_options,
 )
 from sybline.delivery.publish_batch import build_batch
-from sybline.service.errors import CallError, strip_traceback
+from sybline.service.errors import CallError, TrustedText, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
 from sybline.state_machine.commands import Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
 from sybline.state_machine.metadata.routing import split_destinations
+from sybline.state_machine.metadata.unique_rules import check_rule_headers
 from sybline.v1 import streams_pb2 as pb
 
 _key_number = attrgetter("key_number")
@@ -164,7 +165,7 @@ def _read_single_header_set(fields: Mapping[object, Any]) -> bytes | None:
     headers: pb.Headers = sets[numbers[0]]
     stored = headers.SerializeToString()
     try:
-        _check_headers(headers, len(stored))
+        _check_headers(headers, stored)
     except CallError:
         return None
     return stored
@@ -228,14 +229,14 @@ def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
     errors: dict[int, CallError] = {}
     for place, (headers, encoded) in enumerate(zip(found, sets, strict=True)):
         try:
-            _check_headers(headers, len(encoded))
+            _check_headers(headers, encoded)
         except CallError as error:
             errors[place] = strip_traceback(error)
     return _Headers(sets, errors, numbers)
 
 
-def _check_headers(headers: pb.Headers, size: int) -> None:
-    texts, data = headers.texts, headers.data
+def _check_headers(headers: pb.Headers, stored: bytes) -> None:
+    texts, data, size = headers.texts, headers.data, len(stored)
     if size > limits.HEADERS_BYTES_MAX:
         raise invalid("headers", "headers of {} bytes exceed the limit of {}", size, limits.HEADERS_BYTES_MAX)
     if "" in texts or "" in data:
@@ -252,6 +253,10 @@ def _check_headers(headers: pb.Headers, size: int) -> None:
         twice = next((name for name in texts if name in data), None)
         if twice is not None:
             raise invalid("headers", "header {} must not have both a text and a binary value", twice)
+    try:
+        check_rule_headers(stored)
+    except ValueError as error:
+        raise invalid("headers", "{}", TrustedText(error)) from None
 
 
 # --- rejected messages ---

@@ -1,4 +1,4 @@
-"""Commands that manage queues. Their msgpack tags are 16 to 31."""
+"""Commands that manage queues. Their msgpack tags are 16 to 31, and from 200 on."""
 
 from typing import ClassVar, TypeAlias
 
@@ -13,7 +13,7 @@ from sybline.state_machine.declared.stored_options import (
     StoredOptions,
     min_version_for_options,
 )
-from sybline.state_machine.versions import GROUP_LIMITS
+from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS
 
 
 class DeclareQueue(Command, frozen=True, tag=16):
@@ -60,6 +60,33 @@ class Purge(Command, frozen=True, tag=18):
     positions: tuple[PositionRange, ...] = ()  # If set, purge only these messages (Q-7).
     since = 1
     fields_since: ClassVar = {"include_leased": 1, "positions": 2}
+
+
+class CancelByKey(Command, frozen=True, tag=210):
+    """Delete up to KEY_HOLDERS_PER_COMMAND_MAX messages that take a unique key and are not leased (F-23)."""
+
+    caller: Caller
+    queue: str
+    digest: bytes
+    since = CHANGED_JOBS
+
+
+class FreeKey(Command, frozen=True, tag=211):
+    """Free a unique key of its time, and of up to KEY_HOLDERS_PER_COMMAND_MAX messages, which stay (F-23)."""
+
+    caller: Caller
+    queue: str
+    digest: bytes
+    since = CHANGED_JOBS
+
+
+class RunNow(Command, frozen=True, tag=212):
+    """End the delay or the backoff of these messages (F-24)."""
+
+    caller: Caller
+    queue: str
+    positions: tuple[PositionRange, ...]
+    since = CHANGED_JOBS
 
 
 class Redrive(Command, frozen=True, tag=19):
@@ -181,6 +208,9 @@ QueueCommand: TypeAlias = (
     DeclareQueue
     | DeleteQueue
     | Purge
+    | CancelByKey
+    | FreeKey
+    | RunNow
     | Redrive
     | Bind
     | Unbind

@@ -4,12 +4,12 @@ A set is either an encoded protobuf `Headers`, or AMQP properties prefixed by a 
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from sybline.amqp_codec.fields import decode_table, to_json
+from sybline.amqp_codec.fields import decode_table, find_in_table, to_json, with_length_prefix
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER, split_properties
 
 AMQP_MARK: Final = b"\0"
@@ -21,7 +21,7 @@ _FIXED_SIZES: Final = {1: 8, 5: 4}  # By protobuf's wire type.
 _DELIMITED: Final = 2
 UNIQUE_KEY_NAME: Final = UNIQUE_KEY_HEADER.encode()
 # How a protobuf entry of that name begins, up to the length of its value.
-_UNIQUE_KEY_ENTRY: Final = bytes((0x0A, len(UNIQUE_KEY_NAME))) + UNIQUE_KEY_NAME + b"\x12"
+_KEY_ENTRY: Final = bytes((0x0A, len(UNIQUE_KEY_NAME))) + UNIQUE_KEY_NAME + b"\x12"
 _MAP_TAGS: Final = (0x0A, 0x12)
 _VARINT_MORE: Final = 0x80
 
@@ -87,8 +87,31 @@ def hash_unique_key(stored: bytes) -> bytes:
     """
     if UNIQUE_KEY_NAME not in stored:
         return b""
-    key = _read_amqp_unique_key(stored) if is_amqp_header_set(stored) else _read_protobuf_unique_key(stored)
-    return key and blake2b(key, digest_size=16).digest()
+    key = _read_amqp_unique_key(stored) if is_amqp_header_set(stored) else _read_protobuf_value(stored, _KEY_ENTRY)
+    return key and digest_of_key(key)
+
+
+def digest_of_key(key: bytes) -> bytes:
+    """Return the hash by which a queue knows a unique key."""
+    return blake2b(key, digest_size=16).digest()
+
+
+def header_finder(stored: bytes) -> Callable[[str], object]:
+    """Return a function that finds one header of a valid set, or None, without decoding the others."""
+    table = split_properties(stored[1:]).get("headers", b"") if is_amqp_header_set(stored) else None
+
+    def find(name: str) -> object:
+        prefixed = with_length_prefix(name.encode(), 1)
+        if stored.find(prefixed) < 0:
+            return None
+        if table is None:
+            return _read_protobuf_value(stored, b"\x0a" + prefixed + b"\x12")
+        try:
+            return find_in_table(table, prefixed)
+        except KeyError:
+            return None
+
+    return find
 
 
 def _read_amqp_unique_key(stored: bytes) -> bytes:
@@ -98,14 +121,14 @@ def _read_amqp_unique_key(stored: bytes) -> bytes:
     return (value if isinstance(value, str) else json.dumps(to_json(value))).encode()
 
 
-def _read_protobuf_unique_key(stored: bytes) -> bytes:
+def _read_protobuf_value(stored: bytes, entry: bytes) -> bytes:
     """Members have encoded the set, so its two maps come first, and each entry begins with its name."""
     at = 0
     while at < len(stored) - 1 and stored[at] in _MAP_TAGS:
         size, start = (stored[at + 1], at + 2) if stored[at + 1] < _VARINT_MORE else _read_varint(stored, at + 1)
         at = start + size
-        if stored.startswith(_UNIQUE_KEY_ENTRY, start, at):
-            return stored[_read_varint(stored, start + len(_UNIQUE_KEY_ENTRY))[1] : at]
+        if stored.startswith(entry, start, at):
+            return stored[_read_varint(stored, start + len(entry))[1] : at]
     return b""
 
 

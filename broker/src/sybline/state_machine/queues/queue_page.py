@@ -88,6 +88,7 @@ class QueuePage(Stored, frozen=True):
     unique: UniqueKeysPages | None = None
     group_limits: GroupLimitsPages | None = None
     error_trimming: Trimming | None = None
+    unique_rules: tuple[_PageNumbers, ...] = ()
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -101,6 +102,7 @@ class QueuePage(Stored, frozen=True):
         "deleted": versions.ACKS_OF_DELETED,
         "errors": versions.ERROR_TEXTS,
         "unique": versions.UNIQUE_JOBS,
+        "unique_rules": versions.OWN_UNIQUE_RULES,
         "group_limits": versions.GROUP_LIMITS,
         "error_trimming": versions.ERROR_BUDGET,
     }
@@ -159,6 +161,7 @@ class PagedQueue(Queue):
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
             error_trimming=None if self.errors is None else self.errors.trimming,
             unique=None if self.unique is None else self.unique.add_to_checkpoint(capture),
+            unique_rules=() if self.unique is None else self.unique.add_rules_to_checkpoint(capture),
             **_encode_options(self),
         )
         self._pages = capture.pages()[below:]
@@ -232,8 +235,8 @@ class PagedQueue(Queue):
             self.errors = ErrorTexts(self)
             self.errors.load_pages(saved.errors, saved.error_trimming, reader)
         if saved.unique is not None:
-            self.ensure_unique_keys().load_pages(saved.unique, reader)
-            columns += saved.unique.of_messages, saved.unique.recent
+            self.ensure_unique_keys().load_pages(saved.unique, saved.unique_rules, reader)
+            columns += saved.unique.of_messages, saved.unique.recent, *saved.unique_rules
         self._pages.extend(column_from_bytes(PAGE_NUMBERS, b"".join(columns)))
 
     def _load_flow_control(self, saved: QueuePage, reader: PageReader) -> None:

@@ -19,6 +19,8 @@ from sybline.state_machine.state import State
 ACKED: Final = "acked"
 REDRIVEN: Final = "redriven"
 PURGED: Final = "purged"
+REPLACED: Final = "replaced"
+CANCELLED: Final = "cancelled"
 LOST: Final = "lost"
 CYCLE: Final = "cycle"
 UNROUTABLE: Final = "unroutable"
@@ -38,7 +40,7 @@ def remove(
         messages = queue.clear(keeps_leased=which == "unleased")
         side_tables.on_clear(queue)
     else:
-        if reason in (PURGED, LOST):
+        if reason in (PURGED, LOST, REPLACED, CANCELLED):
             deleted_messages.remember(state, queue, (which,))
         messages = which.count
         queue.account_for_removed(which.key, messages, which.size_bytes)

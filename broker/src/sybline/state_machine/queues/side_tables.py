@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
 
-from sybline.state_machine.queues import error_budget
+from sybline.state_machine.queues import error_budget, uniqueness
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.error_texts import ErrorTexts
@@ -82,22 +82,33 @@ class _Errors(SideTable[ErrorTexts]):
 
 class _UniqueKeys(SideTable[UniqueKeys]):
     def on_move(self, queue: Queue, table: UniqueKeys, spans: Sequence[MessageRange], to: str) -> None:
-        if to == PARKED or (to == LEASED and queue.options.unique_until != "ack"):
+        if to == PARKED:
             table.free(spans)
+        elif to == LEASED:
+            table.free_delivered(spans, queue.options.unique_until)
+            if table.carried.messages:  # From now on, an expiry is a failure, and no end of a delay.
+                for span in spans:
+                    table.carried.remove(span.key, span.end)
 
     def on_remove(self, queue: Queue, table: UniqueKeys, key: int, end: int) -> None:
         table.of_messages.remove(key, end)
+        if table.carried.messages:
+            table.carried.remove(key, end)
 
     def on_clear(self, queue: Queue, table: UniqueKeys, kept: list[tuple[int, int]]) -> None:
         table.of_messages.keep_only(kept)
+        table.carried.keep_only(kept)
 
     def copy_rows(self, table: UniqueKeys, key: int, end: int, why: Transfer) -> Arrival:
         rows = list(table.of_messages.between(key, end))
+        carried = list(table.carried.between(key, end)) if why == "due" else []
 
         def arrive(_: State, target: Queue, new_key: int) -> None:
-            for former, digest, was_taken in rows:
-                is_taken = was_taken if why == "due" else bool(target.options.unique_until)
-                target.ensure_unique_keys().of_messages.append(new_key + former - key, digest, is_taken)
+            for former, digest, flags in rows:
+                new_flags = flags if why == "due" else uniqueness.flags_after_move(target, flags)
+                target.ensure_unique_keys().of_messages.append(new_key + former - key, digest, new_flags)
+            for former, *values in carried:
+                table.carried.append(new_key + former - key, *values)
 
         return arrive
 
@@ -105,7 +116,7 @@ class _UniqueKeys(SideTable[UniqueKeys]):
         return bool(table.of_messages)
 
     def list_keys(self, table: UniqueKeys) -> Iterable[int]:
-        return (key for key, _, _ in table.of_messages.dump())
+        return (row[0] for row in (*table.of_messages.dump(), *table.carried))
 
 
 class _Attributes(SideTable[MessageAttributeTables]):

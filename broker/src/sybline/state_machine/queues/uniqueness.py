@@ -1,15 +1,48 @@
-"""Checks, takes and expires the keys of unique jobs (F-19). `side_tables.py` frees those of messages."""
+"""Checks, takes and expires the keys of unique jobs (F-19, F-22). `side_tables.py` frees those of messages."""
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypeAlias
 
 from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.metadata.header_values import hash_unique_key
+from sybline.state_machine.metadata.unique_rules import UniqueRule, read_unique_rule
 from sybline.state_machine.queues.queue import Queue, QueueCounters
+from sybline.state_machine.queues.structures.unique_keys import own_until, row_flags
 from sybline.state_machine.state import State
 
 DUPLICATE: Final = "duplicate"  # In `QueueCounters.refused`, which cannot get another field.
 DELETED_PER_TICK_MAX: Final = 2_000  # Each takes about 2 us.
 _KEYS_PER_RANGE: Final = 10
+# By digest: the place of the first message with that key, how many neighbours have it, and their rule.
+KeyedMessages: TypeAlias = Mapping[bytes, tuple[int, int, UniqueRule]]
+
+
+def read_rule(state: State, stored: bytes) -> UniqueRule | None:
+    """Return the rule of the messages with this header set, or None if they have no key."""
+    if state.version >= versions.OWN_UNIQUE_RULES:
+        return read_unique_rule(stored)
+    digest = hash_unique_key(stored)
+    return UniqueRule(digest, is_carried=False) if digest else None
+
+
+def _until(queue: Queue, own: str | None) -> str:
+    return queue.options.unique_until if own is None else own
+
+
+def applies(queue: Queue, rule: UniqueRule) -> bool:
+    """Return whether a message is unique in this queue, by its own rule or by the queue's."""
+    for_ms = queue.options.unique_for_ms if rule.for_ms is None else rule.for_ms
+    return queue.history is None and bool(for_ms or rule.replaces or _until(queue, rule.until))
+
+
+def _carries(queue: Queue, rule: UniqueRule) -> bool:
+    return rule.is_carried and queue.options.routes_dead_letters
+
+
+def reads(queue: Queue, rule: UniqueRule) -> bool:
+    """Return whether a queue needs a message's key, for itself or for the target of its dead letters."""
+    return applies(queue, rule) or _carries(queue, rule)
 
 
 def split_duplicates(counters: QueueCounters) -> tuple[dict[str, int], int]:
@@ -33,24 +66,68 @@ def removal_cost(queue: Queue, key: int, end: int) -> int:
     return 0 if queue.unique is None else queue.unique.of_messages.count_between(key, end) // _KEYS_PER_RANGE
 
 
-def take_keys(state: State, queue: Queue, key: int, messages: int, places: Mapping[bytes, int]) -> None:
+def take_keys(state: State, queue: Queue, key: int, messages: int, keyed: KeyedMessages) -> None:
     """Take the unique keys of published messages, before they are stored, because that may drop them.
 
-    `places` has the place of each digest, counted from the sort key `key`. Only the first `messages` are stored.
+    The places are counted from the sort key `key`. Only the first `messages` are stored.
     """
-    options = queue.options
-    if not options.is_unique:
-        return
-    unique = queue.ensure_unique_keys()
-    for digest, place in places.items():
-        if place >= messages:
-            break
-        if options.unique_until:
-            unique.of_messages.append(key + place, digest, True)
-        if options.unique_for_ms:
-            unique.record_publish(digest, state.timer_ms)
-    if options.unique_for_ms:  # After a step back of the clock, even the oldest key can be due earlier.
+    for place, count, rule in keyed.values():
+        if place >= messages or not reads(queue, rule):
+            continue
+        unique, until = queue.ensure_unique_keys(), rule.until
+        if rule.replaces:
+            unique.end_windows(rule.digest)
+            until = until if _until(queue, until) else "delivery"  # The next replacement must find it.
+        is_taken = bool(_until(queue, until))
+        if is_taken or _carries(queue, rule):
+            for each in range(key + place, key + min(messages, place + count)):
+                unique.of_messages.append(each, rule.digest, row_flags(until, is_taken=is_taken))
+                _carry(queue, each, rule)
+        if not rule.is_retry:  # The time counts from the job's first publish.
+            _open_window(state, queue, rule)
+    if queue.unique is not None and queue.options.unique_for_ms:
+        state.timers.unique_keys.arm(queue)  # After a step back of the clock, even the oldest key can be due earlier.
+
+
+def _open_window(state: State, queue: Queue, rule: UniqueRule) -> None:
+    if rule.for_ms:
+        queue.ensure_unique_keys().record_own_window(rule.digest, state.timer_ms + rule.for_ms)
         state.timers.unique_keys.arm(queue)
+    elif rule.for_ms is None and queue.options.unique_for_ms:
+        queue.ensure_unique_keys().record_publish(rule.digest, state.timer_ms)
+
+
+def flags_after_move(target: Queue, flags: int) -> int:
+    """Return the flags of the row of a dead letter or a redriven message in its new queue."""
+    until = own_until(flags)
+    return row_flags(until, is_taken=bool(_until(target, None if target.dead_letter_of else until)))
+
+
+# --- delay queues ---
+def _carry(queue: Queue, key: int, rule: UniqueRule) -> None:
+    if _carries(queue, rule) and rule.may_be_dropped:
+        queue.ensure_unique_keys().carried.append(key, 1, 0 if rule.for_ms is None else rule.for_ms + 1)
+
+
+def carried_rule(queue: Queue, key: int) -> UniqueRule | None:
+    """Return the rule of an expired message if its next queue must treat it as a publish."""
+    if queue.unique is None or (row := queue.unique.carried.at(key)) is None:
+        return None
+    _, digest, flags = next(queue.unique.of_messages.between(key, key + 1))
+    return UniqueRule(digest, own_until(flags), row[2] - 1 if row[2] else None)
+
+
+def drops_carried(state: State, target: Queue, rule: UniqueRule | None) -> bool:
+    """Return whether a message with this `carried_rule` is a duplicate in its next queue."""
+    return rule is not None and applies(target, rule) and is_duplicate(state, target, rule.digest)
+
+
+def admit_carried(rule: UniqueRule, state: State, target: Queue, key: int) -> None:
+    """Do what `take_keys` does beyond the row that follows every dead letter."""
+    _carry(target, key, rule)
+    if count_free_keys(target) > 0:  # Nobody is there to take a rejection, so the message enters without its time.
+        _open_window(state, target, rule)
+        state.timers.unique_keys.arm(target)
 
 
 def delete_expired_keys(state: State) -> None:

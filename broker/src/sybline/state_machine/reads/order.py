@@ -36,7 +36,12 @@ class OrderReads:
         options, config = found.options, found.config
         has_limit = config.size < limits.QUEUE_NUMBER_MAX or config.max_bytes > 0
         may_lose = options.overflow != "reject" and has_limit and not found.excludes_leased
-        return may_lose or options.unique_until == "ack" or self._frees_needed_room(found, ONE_COMMIT)
+        return may_lose or _ack_frees_key(found) or self._frees_needed_room(found, ONE_COMMIT)
+
+    def ack_frees_key(self, queue: QueueKey) -> bool:
+        """Return whether an ack may free a unique key."""
+        found = self._state.queues.get(queue)
+        return found is not None and _ack_frees_key(found)
 
     def ack_frees_needed_room(self, queue: QueueKey, added: Headroom) -> bool:
         """Return whether an ack frees room that is needed if each consumer of the queue publishes this much."""
@@ -75,6 +80,10 @@ class OrderReads:
             return False
         has_other_keys = len(found.keys) > (found.name in found.keys)
         return has_other_keys or found.moves.dead_letters > 0 or self._is_vhost_nearly_full(found)
+
+
+def _ack_frees_key(queue: Queue) -> bool:
+    return queue.options.unique_until == "ack" or (queue.unique is not None and queue.unique.has_own_until_ack)
 
 
 def _may_dead_letter(source: Queue, target: Queue) -> bool:

@@ -161,10 +161,6 @@ class VhostReads:
             self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked
         )
 
-    def reads_unique_keys(self, routing_key: str, exchange: str, headers: bytes) -> bool:
-        """Return whether a queue of this route has unique jobs."""
-        return any(queue.options.is_unique for queue in self._vhost.route(exchange, routing_key, headers) or ())
-
     def routing_cost(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
         """Estimate the CPU cost of routing a key, which is 0 for the default exchange (R-7)."""
         return self._vhost.routing_cost(exchange, routing_key, headers)

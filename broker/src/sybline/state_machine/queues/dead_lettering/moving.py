@@ -4,13 +4,15 @@ These functions mutate the state while a command is applied, and cannot fail.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.queues import removal, side_tables
+from sybline.state_machine.metadata.unique_rules import UniqueRule
+from sybline.state_machine.queues import removal, side_tables, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
-from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, add_death
+from sybline.state_machine.queues.dead_lettering.deaths import EXPIRED, DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.queue import Queue, add_count
@@ -33,6 +35,22 @@ class _MovePlan(NamedTuple):
     takers: tuple[Queue, ...] = ()
     skippers: tuple[Queue, ...] = ()
     has_route: bool = True
+    rule: UniqueRule | None = None  # See `uniqueness.carried_rule`.
+    duplicate_in: tuple[Queue, ...] = ()
+
+    @property
+    def drop_reason(self) -> str:
+        """Why the message is removed if no queue takes it."""
+        if self.duplicate_in:
+            return uniqueness.DUPLICATE
+        return removal.CYCLE if self.has_route else removal.UNROUTABLE
+
+    def count_misses(self) -> None:
+        """Count the message in the queues of its route that do not store it."""
+        for target in self.skippers:
+            add_count(target.counters.refused, overflow.SKIPPED, 1)
+        for target in self.duplicate_in:
+            add_count(target.counters.refused, uniqueness.DUPLICATE, 1)
 
 
 def remaining_dead_letter_budget(state: State, queue: Queue) -> int:
@@ -126,6 +144,8 @@ def _route_dead_letter(
     position = queue.moves.body_position(key)
     marks = queue.attributes_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
     measured, arrivals = marks, side_tables.copy_rows(queue, key, key + 1, "dead_letter")
+    if plan.rule is not None:
+        arrivals.append(partial(uniqueness.admit_carried, plan.rule))
     if state.streams and any(map(retention.counts_all_headers, plan.takers)):
         measured = marks._replace(header_bytes=dead_letter_routes.header_size(queue, key))
     if is_parked:
@@ -134,8 +154,8 @@ def _route_dead_letter(
     if plan.takers:  # It leaves first, because the queue may be its own target.
         removal.remove(state, queue, message, reason, plan.takers[0].name)
     else:
-        removal.remove(state, queue, message, removal.CYCLE if plan.has_route else removal.UNROUTABLE)
-    state.moved_dead_letters += max(1, len(plan.takers) + len(plan.skippers), steps // _STEPS_PER_MOVE)
+        removal.remove(state, queue, message, plan.drop_reason)
+    state.moved_dead_letters += max(1, len(plan.takers + plan.skippers + plan.duplicate_in), steps // _STEPS_PER_MOVE)
     for target in plan.takers:
         if (
             state.version < versions.SKIPPING_TARGETS_PARK
@@ -146,8 +166,7 @@ def _route_dead_letter(
         else:
             kept = measured if measured is marks or retention.counts_all_headers(target) else marks
             append_moved_message(state, target, position, size_bytes, kept, dead_letter_info, arrivals)
-    for target in plan.skippers:
-        add_count(target.counters.refused, overflow.SKIPPED, 1)
+    plan.count_misses()
     return True
 
 
@@ -158,11 +177,14 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
     if not routed:
         may_drop = queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters
         return _MovePlan(() if may_drop else (ROUTES,), has_route=False)
-    takers, skippers = [], []
+    takers, skippers, duplicate_in = [], [], []
+    rule = uniqueness.carried_rule(queue, key) if dead_letter_info.reason == EXPIRED else None
     for each in routed:
         if dead_letter_info.closes_cycle(each.name):
             continue
-        if each is queue or _accepts(state, each, size_bytes):
+        if uniqueness.drops_carried(state, each, rule):
+            duplicate_in.append(each)
+        elif each is queue or _accepts(state, each, size_bytes):
             takers.append(each)
         elif each.options.skips_dead_letters_when_full:
             skippers.append(each)
@@ -173,7 +195,7 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
     causes = _events_awaited_to_keep_order(state, queue, key, takers)
     if not causes and state.streams and dead_letter_routes.awaits_header_size(queue, key, takers):
         causes = (ROUTING_KEYS,)
-    return _MovePlan(causes, tuple(takers), tuple(skippers))
+    return _MovePlan(causes, tuple(takers), tuple(skippers), rule=rule, duplicate_in=tuple(duplicate_in))
 
 
 def _events_awaited_to_keep_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:

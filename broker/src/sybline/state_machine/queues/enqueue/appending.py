@@ -11,8 +11,9 @@ from msgspec import Struct, structs
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
-from sybline.state_machine.metadata.header_values import COPIES_MARK, hash_unique_key
+from sybline.state_machine.metadata.header_values import COPIES_MARK
 from sybline.state_machine.metadata.sizes import merge_size_runs
+from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_keys
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues import uniqueness
 from sybline.state_machine.queues.enqueue import storing
@@ -67,7 +68,7 @@ class _Route(Struct, frozen=True, gc=False):
     queues: Sequence[Queue]
     takes_turns: bool  # The groups of all its queues do.
     uncounted_header_bytes: int | None  # The lowest of its queues.
-    unique: Sequence[Queue]  # Those that read unique keys.
+    is_unique: bool  # One of its queues has an option of unique jobs.
 
 
 def _find_route(state: State, command: Enqueue) -> _Route | None:
@@ -81,8 +82,8 @@ def _find_route(state: State, command: Enqueue) -> _Route | None:
     scope = state.accounts.dedup_namespace_of(caller)
     takes_turns = all(queue.turns is not None for queue in queues)
     uncounted = 0 if state.streams and any(map(counts_all_headers, queues)) else header_counting_threshold(state, vhost)
-    unique = [queue for queue in queues if queue.options.is_unique]
-    return _Route(caller.user, scope, vhost, key, queues, takes_turns, uncounted, unique)
+    is_unique = any(queue.options.is_unique for queue in queues)
+    return _Route(caller.user, scope, vhost, key, queues, takes_turns, uncounted, is_unique)
 
 
 class FastPathAppender:
@@ -109,7 +110,7 @@ class FastPathAppender:
         self._runs: list[tuple[int, int]] = []
         self._mixes_groups = False  # Each is one message, whose group is in `_groups` instead of in `_options`.
         self._groups: list[int] = []
-        self._unique_keys: dict[bytes, int] = {}  # See `SameKeyMessages`.
+        self._unique_keys: dict[bytes, tuple[int, int, UniqueRule]] = {}  # See `KeyedMessages`.
         self._route: _Route | None = None
         self._options = NO_DELIVERY_OPTIONS
         self._position = self._header_bytes = 0
@@ -147,8 +148,10 @@ class FastPathAppender:
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
             return False
-        digest = self._read_free_key(route, frame) if route.unique and frame is not None else b""
-        if digest is None or (
+        is_free, rule = True, None
+        if frame is not None and (sets := frame.headers.sets) and (route.is_unique or has_unique_keys(sets)):
+            is_free, rule = self._read_free_key(route, frame)
+        if not is_free or (
             frame is not None
             and frame.producer
             and not state.producers.try_advance_sequence(
@@ -158,25 +161,34 @@ class FastPathAppender:
             return False
         self._room = room
         self._runs.append((count, size))
-        if digest:
-            self._unique_keys[digest] = position - self._position
+        if rule is not None:
+            self._unique_keys[rule.digest] = position - self._position, 1, rule
         if group:
             self._groups.append(group)
         state.sessions.mark_used(caller.consumer, state.now_ms)
         return True
 
-    def _read_free_key(self, route: _Route, frame: EnqueueFrame) -> bytes | None:
-        """Return the digest of a publish's unique key, b"" if it has none, or None if it may not be stored as it is."""
+    def _read_free_key(self, route: _Route, frame: EnqueueFrame) -> tuple[bool, UniqueRule | None]:
+        """Return whether a publish may be stored as it is, and its rule if a queue reads its key."""
         sets = frame.headers.sets
-        if len(sets) > 1:
-            return None
-        if not (digest := hash_unique_key(sets[0]) if sets else b""):
-            return b""
-        for queue in route.unique:
-            is_full = uniqueness.count_free_keys(queue) <= len(self._unique_keys)
-            if is_full or uniqueness.is_duplicate(self._state, queue, digest):
-                return None
-        return None if frame.runs[0].count > 1 or digest in self._unique_keys else digest
+        if route.is_unique and len(sets) > 1:
+            return False, None
+        for stored in sets:
+            rule = uniqueness.read_rule(self._state, stored)
+            if rule is not None and any(uniqueness.reads(queue, rule) for queue in route.queues):
+                return len(sets) == frame.runs[0].count == 1 and self._is_free(route, rule), rule
+        return True, None
+
+    def _is_free(self, route: _Route, rule: UniqueRule) -> bool:
+        if rule.replaces or rule.digest in self._unique_keys:
+            return False
+        for queue in route.queues:
+            if uniqueness.applies(queue, rule) and (
+                uniqueness.count_free_keys(queue) <= len(self._unique_keys)
+                or uniqueness.is_duplicate(self._state, queue, rule.digest)
+            ):
+                return False
+        return True
 
     def _add_route(self, key: _RouteKey, command: Enqueue) -> _Route | None:
         if key in self._routes or authenticate(self._state, command.caller) is not None:
@@ -204,7 +216,7 @@ class FastPathAppender:
                 marks = marks._replace(header_bytes=0)
         is_unmarked = options is NO_DELIVERY_OPTIONS and not marks.header_bytes
         if self._unique_keys:
-            for queue in route.unique:
+            for queue in route.queues:
                 uniqueness.take_keys(state, queue, position, limits.BATCH_MESSAGES_MAX, self._unique_keys)
             self._unique_keys = {}
         joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1

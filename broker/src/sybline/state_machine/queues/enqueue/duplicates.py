@@ -1,4 +1,4 @@
-"""Finds the duplicates in a publish to queues with unique jobs (F-19).
+"""Finds the duplicates in a publish with unique keys, and the messages that it replaces (F-19, F-22, F-23).
 
 Whether a message is a duplicate depends on whether an earlier one was stored, and whether that one fits depends on the
 duplicates before it. So such a publish is decided while it is stored, one stretch of messages after the other.
@@ -6,22 +6,27 @@ duplicates before it. So such a publish is decided while it is stored, one stret
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from itertools import starmap
+from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
-from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key
 from sybline.state_machine.metadata.headers import HeaderRows
-from sybline.state_machine.queues import uniqueness
+from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_keys
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.queues import uniqueness, waiting_jobs
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, count_messages_and_bytes
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue, add_count
+from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
 _Routes: TypeAlias = Mapping[int, tuple[Queue, ...]]  # By key number.
+_ROWS_PER_RUN: Final = 16  # This many neighbours that each get a row for one key cost about as much as one run.
 
 
 class _Stretch(NamedTuple):
@@ -29,7 +34,8 @@ class _Stretch(NamedTuple):
 
     part: SameKeyMessages
     queues: tuple[Queue, ...]  # Those of the route for which the messages are no duplicates.
-    unique_keys: Mapping[bytes, int]  # The place of each message that has one, by its digest.
+    unique_keys: uniqueness.KeyedMessages
+    replaced: Mapping[Queue, list[MessageRange]] | None = None  # Only for a replacement, which is a stretch of its own.
 
 
 class _StretchCutter:
@@ -42,45 +48,53 @@ class _StretchCutter:
 
     def __init__(self, state: State, part: SameKeyMessages, queues: tuple[Queue, ...], *, drops: bool) -> None:
         self._state, self._part, self._queues, self._drops = state, part, queues, drops
-        self._unique = [queue for queue in queues if queue.options.is_unique]
-        self._keyed: deque[tuple[int, int, bytes]] = deque()  # The places [first, end) of neighbours with one key.
-        self._free_keys = 0  # Before the first key of the latest stretch.
+        self._keyed: deque[tuple[int, int, UniqueRule]] = deque()  # The places [first, end) of neighbours with one key.
+        self._free_keys: dict[Queue, int] = {}  # Before the first key of the latest stretch.
         self.start = 0  # The place of the next stretch.
 
-    def read_keys(self, header_runs: Iterable[tuple[int, bytes]]) -> None:
-        """Read the count and the digest of each run of messages with the same headers."""
+    def read_keys(self, header_runs: Iterable[tuple[int, UniqueRule | None]]) -> None:
+        """Read the count and the rule of each run of messages with the same headers."""
         at = 0
-        for messages, digest in header_runs:
-            if digest and self._unique:
-                self._keyed.append((at, at + messages, digest))
+        for messages, rule in header_runs:
+            if rule is not None and any(uniqueness.reads(queue, rule) for queue in self._queues):
+                self._keyed.append((at, at + messages, rule))
             at += messages
 
     def cut_next(self) -> _Stretch:
-        keys: dict[bytes, int] = {}
+        keys: dict[bytes, tuple[int, int, UniqueRule]] = {}
         at = self.start
         while self._keyed:
-            first, end, digest = self._keyed[0]
+            first, end, rule = self._keyed[0]
             if (at := max(at, first)) >= end:
                 self._keyed.popleft()
                 continue
-            taken = [
-                each for each in self._unique if self._drops and uniqueness.is_duplicate(self._state, each, digest)
-            ]
-            if self.start < at and (taken or digest in keys or len(keys) >= self._free_keys):
+            unique = [each for each in self._queues if uniqueness.applies(each, rule)]
+            drops = self._drops and rule.may_be_dropped and bool(unique)
+            taken = [each for each in unique if drops and uniqueness.is_duplicate(self._state, each, rule.digest)]
+            if self.start < at and (taken or self._must_begin_stretch(rule, unique, keys)):
                 return self._cut(at, keys)
             if not keys:
-                self._free_keys = min(map(uniqueness.count_free_keys, self._unique))
-            keys[digest] = at - self.start
-            if self._drops and (len(taken) == len(self._unique) or at > first):
-                # The rest of the run shares one fate, even if a full queue has dropped its first message at once.
-                dropping = [each for each in self._unique if each.options.overflow == "drop_oldest"]
-                return self._cut(end, keys, taken + dropping)
-            at += 1
+                self._free_keys = {each: uniqueness.count_free_keys(each) for each in self._queues}
+            # The rest of a run shares one fate, even if a full queue has dropped its first message at once.
+            is_rest = drops and (len(taken) == len(unique) or at > first)
+            messages = end - at if is_rest or rule.is_retry or not unique else 1
+            keys[rule.digest] = at - self.start, messages, rule
+            at += messages
+            if is_rest:
+                return self._cut(at, keys, taken + [each for each in unique if each.options.overflow == "drop_oldest"])
             if taken:
                 return self._cut(at, keys, taken)
+            if rule.replaces and self._drops:
+                replaced = {each: waiting_jobs.find_waiting(each, rule.digest) for each in unique}
+                return self._cut(at, keys)._replace(replaced=replaced)
         return self._cut(self._part.run.count, keys)
 
-    def _cut(self, end: int, keys: Mapping[bytes, int], without: Sequence[Queue] = ()) -> _Stretch:
+    def _must_begin_stretch(self, rule: UniqueRule, unique: list[Queue], keys: uniqueness.KeyedMessages) -> bool:
+        if rule.replaces or rule.digest in keys:
+            return True
+        return any(len(keys) >= self._free_keys.get(each, 0) for each in unique)
+
+    def _cut(self, end: int, keys: uniqueness.KeyedMessages, without: Sequence[Queue] = ()) -> _Stretch:
         part, self.start = self._part.cut(self.start, end), end
         return _Stretch(
             part, tuple([each for each in self._queues if each not in without]) if without else self._queues, keys
@@ -93,25 +107,40 @@ class DuplicateFilter:
     @classmethod
     def of(cls, state: State, command: EnqueueFrame, routes: _Routes) -> "DuplicateFilter | None":
         """Return the filter, or None unless the publish may have a unique key for a queue that reads it."""
-        is_read = any(queue.options.is_unique for queues in routes.values() for queue in queues)
-        has_keys = is_read and any(UNIQUE_KEY_NAME in stored for stored in command.headers.sets)
-        return cls(state, command, routes) if has_keys else None
+        if not has_unique_keys(command.headers.sets):
+            return None
+        found = cls(state, command, routes)
+        return found if any(map(found._is_read_by, routes.values())) else None
 
     def __init__(self, state: State, command: EnqueueFrame, routes: _Routes) -> None:
         self._state = state
         self._routes = routes
+        self._caller = command.caller
         self._rows = HeaderRows(command.headers)
-        self._digests = {stored: hash_unique_key(stored) for stored in command.headers.sets}
+        self._rules = {stored: uniqueness.read_rule(state, stored) for stored in command.headers.sets}
+        # One rule of each kind, because thousands differ only in their keys and times.
+        self._kinds = {(r.until, bool(r.for_ms), r.replaces): r for r in self._rules.values() if r}.values()
         self._drops = type(command) is not EnqueueMigrated  # Those were accepted by their first broker.
         self._duplicates: dict[tuple[int, Queue], list[int]] = {}  # See `Reason.DUPLICATE`.
+
+    def _is_read_by(self, queues: Iterable[Queue]) -> bool:
+        return any(
+            queue.options.is_unique or any(uniqueness.reads(queue, rule) for rule in self._kinds) for queue in queues
+        )
+
+    def _count_stretches(self, messages: int, stored: bytes) -> int:
+        rule = self._rules[stored]
+        if rule is None or rule.may_be_dropped:
+            return 1
+        return messages if rule.replaces else 1 + messages // _ROWS_PER_RUN
 
     def count_runs(self, parts: Sequence[SameKeyMessages]) -> int:
         """Return about how many runs the queues get if every unique key ends one."""
         first = runs = 0
         for part in parts:
             queues = self._routes.get(part.run.key_number, ())
-            if any(queue.options.is_unique for queue in queues):
-                runs += len(queues) * len(list(self._rows.header_runs(first, part.run.count)))
+            if self._is_read_by(queues):
+                runs += len(queues) * sum(starmap(self._count_stretches, self._rows.header_runs(first, part.run.count)))
             first += part.run.count
         return runs
 
@@ -122,7 +151,7 @@ class DuplicateFilter:
             queues = self._routes.get(part.run.key_number, ())
             cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
             cutter.read_keys(
-                (count, self._digests[each]) for count, each in self._rows.header_runs(first, part.run.count)
+                (count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count)
             )
             while cutter.start < part.run.count:
                 self._store(cutter.cut_next(), queues, writer)
@@ -132,7 +161,7 @@ class DuplicateFilter:
         number, fits = stretch.part.run.key_number, stretch.part.run.count
         if not writer.is_rest_rejected(number):
             before = writer.stored.get(number, 0)
-            if (rejection := self._check_room(stretch)) is not None:
+            if (rejection := self._check_permission(stretch) or self._check_room(stretch)) is not None:
                 fits = rejection.stored
                 writer.rejections[number] = KeyRejected(number, rejection.refused, before + fits)
             if fits and stretch.queues is not routed:
@@ -141,18 +170,31 @@ class DuplicateFilter:
                         self._count_duplicates(number, queue, before, fits)
         writer.store(*stretch)
 
+    def _check_permission(self, stretch: _Stretch) -> KeyRejected | None:
+        """A replacement needs the permission to delete even if nothing waits, so that a missing one shows at once."""
+        for queue in stretch.replaced or ():
+            if (rejected := authorise(self._state, self._caller, Action.PURGE_QUEUE, (queue.name,))) is not None:
+                return KeyRejected(stretch.part.run.key_number, rejected)
+        return None
+
     def _check_room(self, stretch: _Stretch) -> KeyRejected | None:
-        part, queues, unique_keys = stretch
+        part, queues, unique_keys, replaced = stretch
         load, rejection = count_messages_and_bytes((part,)), None
+        if replaced:
+            queues = tuple(
+                each for each in queues if not waiting_jobs.fits_instead(each, replaced.get(each, []), load.body_bytes)
+            )
         if not all(overflow.can_accept(self._state, queue, load) for queue in queues):
             rejection = accept_what_fits(self._state, (part,), dict.fromkeys(queues, overflow.NO_LOAD))
-        first_keyed = next(iter(unique_keys.values()), part.run.count)
-        if first_keyed >= (part.run.count if rejection is None else rejection.stored):
+        if not unique_keys:
+            return rejection
+        place, _, rule = next(iter(unique_keys.values()))
+        if rule.is_retry or (rejection is not None and place >= rejection.stored):
             return rejection
         for queue in queues:
-            if queue.options.is_unique and uniqueness.count_free_keys(queue) <= 0:
+            if uniqueness.applies(queue, rule) and uniqueness.count_free_keys(queue) <= 0:
                 full = Rejected(Reason.UNIQUE_KEYS_FULL, queue.name, (limits.UNIQUE_KEYS_MAX,))
-                return KeyRejected(part.run.key_number, full, first_keyed)
+                return KeyRejected(part.run.key_number, full, place)
         return rejection
 
     def _count_duplicates(self, number: int, queue: Queue, first: int, messages: int) -> None:

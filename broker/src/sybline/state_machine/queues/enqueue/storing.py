@@ -123,6 +123,19 @@ def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
     return _MARKED_COST + cost * len(positions)
 
 
+def release_early(state: State, queue: Queue, position: int) -> bool:
+    """Move a message to the tail as if it were due, or return False if it is not scheduled (F-24)."""
+    if queue.marked is None or (row := queue.marked.schedule.at(position)) is None:
+        return False
+    key = queue.next_key(state.first_free_key)
+    assert key is not None, "a command names far fewer messages than an entry has keys"
+    queue.marked.schedule.remove(position, position + 1)
+    _store_due_range(state, queue, key, row)
+    queue.moves.extend(key, [position])
+    state.waits.wake(queue.number)
+    return True
+
+
 def _append_due_messages(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
     """Append delayed messages that are now due to the queue's tail, with consecutive sort keys from `key` on."""
     entered_s = _enqueue_time_s(state)

@@ -17,9 +17,9 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderRows
-from sybline.state_machine.queues import uniqueness
+from sybline.state_machine.queues import removal, uniqueness, waiting_jobs
 from sybline.state_machine.queues.enqueue import overflow, storing
-from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, average_header_bytes
+from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, average_header_bytes, count_messages_and_bytes
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.routing.destinations import Destinations
 from sybline.state_machine.queues.structures.groups import hash_group_name
@@ -74,16 +74,23 @@ class PublishWriter:
         return number in self.rejections and self.rejections[number].stored <= self.stored.get(number, 0)
 
     def store(
-        self, part: SameKeyMessages, queues: Iterable[Queue], unique_keys: Mapping[bytes, int] | None = None
+        self,
+        part: SameKeyMessages,
+        queues: Iterable[Queue],
+        unique_keys: uniqueness.KeyedMessages | None = None,
+        replaced: Mapping[Queue, list[MessageRange]] | None = None,
     ) -> None:
-        """Store the next part in these queues. For `unique_keys`, see `uniqueness.take_keys`."""
+        """Store the next part in these queues. Each that takes it deletes its messages in `replaced`."""
         number, messages = part.run.key_number, part.run.count
         before, most_taken = self.stored.get(number, 0), 0
         if number in self.rejections:
             messages = min(messages, self.rejections[number].stored - before)
         for queue in queues:
-            if not (messages and (taken := self._count_taken(queue, part, before, messages))):
+            waiting = replaced.get(queue) if replaced else None
+            if not (messages and (taken := self._count_taken(queue, part, before, messages, waiting))):
                 continue
+            if waiting:
+                waiting_jobs.delete_waiting(self._state, queue, waiting, removal.REPLACED)
             if unique_keys:
                 uniqueness.take_keys(self._state, queue, self._position, taken, unique_keys)
             self._append(queue, part, taken)
@@ -93,14 +100,21 @@ class PublishWriter:
         self.stored[number] = before + messages
         self._position += part.run.count
 
-    def _count_taken(self, queue: Queue, part: SameKeyMessages, before: int, messages: int) -> int:
+    def _count_taken(
+        self, queue: Queue, part: SameKeyMessages, before: int, messages: int, replaced: list[MessageRange] | None
+    ) -> int:
         """Return how many of the messages a queue takes, and record those that it skips."""
         command = self._destinations.command
         # Migrated messages can wait at their source, so they push out nothing.
         if queue.options.overflow != "skip" and type(command) is not EnqueueMigrated:
             return messages
         skip = part.run.key_number, queue
-        taken = 0 if skip in self._skips else min(messages, _count_fitting(queue, part.run.size_bytes, part.own_sizes))
+        if skip in self._skips:
+            taken = 0
+        elif replaced and waiting_jobs.fits_instead(queue, replaced, count_messages_and_bytes((part,)).body_bytes):
+            taken = messages
+        else:
+            taken = min(messages, _count_fitting(queue, part.run.size_bytes, part.own_sizes))
         if taken < messages:
             self._skips.setdefault(skip, before + taken)
             _record_skipped_or_rejected(self._state, command, queue, messages - taken, taken)

@@ -141,10 +141,15 @@ def _end_delays(state: State, queue: Queue, budget: int) -> int:
         span = queue.delayed.earliest()
         if span is None or span.deadline_ms > state.timer_ms:
             return used
-        queue.delayed.remove(span)
-        span.deadline_ms = 0
-        _requeue_range(state, queue, span, 0)
+        end_delay(state, queue, span)
     return budget
+
+
+def end_delay(state: State, queue: Queue, span: MessageRange) -> None:
+    """Make messages of the list `delayed` ready."""
+    queue.delayed.remove(span)
+    span.deadline_ms = 0
+    _requeue_range(state, queue, span, 0)
 
 
 def requeue(state: State, queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:

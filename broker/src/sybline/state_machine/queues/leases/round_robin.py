@@ -81,6 +81,8 @@ def _take_from_next_groups(
     if (allowed := count_allowed(numbers[0], group)) <= 0:  # The sweep after a lowered limit has not reached it yet.
         turns.remove(group)
         return None
+    if queue.max_priority:
+        group = group_slots.next_in_group(queue, numbers[0], group)
     key = group.key_at(group.slots)
     span = tables.blocked.range_or_gap_at(key, key + capacity.messages)[1]
     assert span is not None

@@ -3,6 +3,7 @@
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
@@ -17,26 +18,29 @@ DIGEST_BYTES: Final = 16
 CHUNK_ROWS: Final = 1_024
 _ENTRY: Final = struct.Struct("8sQ")  # In the index: the start of a row's digest, and its number.
 _BUCKET_MASK: Final = 0x0F  # With 12 bits, a search among a million rows scans 4 KiB.
-DigestRow: TypeAlias = tuple[int, bytes, bool]  # The number, the digest, and whether the row is indexed.
+INDEXED: Final = 1  # In the flags of a row. The other bits belong to the table's user.
+_UNINDEXED: Final = bytes(flags & ~INDEXED for flags in range(256))
+DigestRow: TypeAlias = tuple[int, bytes, int]  # The number, the digest, and the flags.
 
 
 class _Chunk(Paged):
     """Neighbouring rows, as columns."""
 
-    __slots__ = ("digests", "indexed", "numbers")
+    __slots__ = ("digests", "flags", "numbers")
 
-    def __init__(self, numbers: bytes = b"", digests: bytes = b"", indexed: bytes = b"") -> None:
+    def __init__(self, numbers: bytes = b"", digests: bytes = b"", flags: bytes = b"") -> None:
         super().__init__()
         self.numbers = column_from_bytes(KEYS, numbers)
         self.digests = bytearray(digests)
-        self.indexed = bytearray(indexed)
+        self.flags = bytearray(flags)
 
     def row(self, at: int) -> DigestRow:
         digest = bytes(self.digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES])
-        return self.numbers[at], digest, bool(self.indexed[at])
+        flags = self.flags[at]
+        return self.numbers[at], digest, flags if flags > INDEXED else bool(flags)  # Release 0.7.0 dumps a boolean.
 
     def encode(self, capture: Capture) -> bytes:
-        return msgpack.encode((column_bytes(self.numbers), self.digests, self.indexed))
+        return msgpack.encode((column_bytes(self.numbers), self.digests, self.flags))
 
 
 class DigestTable:
@@ -46,7 +50,7 @@ class DigestTable:
     is derived, because random inserts would make every page of it dirty.
     """
 
-    __slots__ = ("_buckets", "_chunks", "_firsts", "indexed", "owner")
+    __slots__ = ("_buckets", "_chunks", "_firsts", "indexed", "indexed_by_flags", "owner")
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner`'s checkpoint page references this table's pages."""
@@ -55,6 +59,7 @@ class DigestTable:
         self._firsts: list[int] = []  # For each chunk, a number at or below its rows, and above those of earlier ones.
         self._buckets: dict[int, bytearray] = {}  # The entries of each are in the order of their numbers.
         self.indexed = 0
+        self.indexed_by_flags: defaultdict[int, int] = defaultdict(int)
 
     def __bool__(self) -> bool:
         return bool(self._chunks)
@@ -62,16 +67,19 @@ class DigestTable:
     # --- queries ---
     def find(self, digest: bytes) -> int | None:
         """Return the highest number of an indexed row with this digest, or None."""
-        bucket = self._buckets.get((digest[-2] & _BUCKET_MASK) << 8 | digest[-1])
-        if bucket is None:
-            return None
+        for number, _, _ in self.find_all(digest):
+            return number
+        return None
+
+    def find_all(self, digest: bytes) -> Iterator[DigestRow]:
+        """Yield the indexed rows with this digest, from the highest number down. Do not modify the table meanwhile."""
+        bucket = self._buckets.get((digest[-2] & _BUCKET_MASK) << 8 | digest[-1], b"")
         start, at = digest[:8], len(bucket)
         while (at := bucket.rfind(start, 0, at + 7)) >= 0:
             if not at % _ENTRY.size:
-                number: int = _ENTRY.unpack_from(bucket, at)[1]
-                if next(self.between(number, number + 1))[1] == digest:
-                    return number
-        return None
+                number = _ENTRY.unpack_from(bucket, at)[1]
+                if (row := next(self.between(number, number + 1)))[1] == digest:
+                    yield row
 
     def between(self, start: int, end: int) -> Iterator[DigestRow]:
         """Yield the rows whose numbers are in [start, end). Do not modify the table meanwhile."""
@@ -92,30 +100,31 @@ class DigestTable:
         return self._chunks[0].numbers[0] if self._chunks else None
 
     # --- mutations ---
-    def append(self, number: int, digest: bytes, is_indexed: bool) -> None:
+    def append(self, number: int, digest: bytes, flags: int) -> None:
         """Add a row whose number is above all others."""
         self.owner.mark_dirty()
-        if not self._chunks or len(self._chunks[-1].indexed) >= CHUNK_ROWS:
+        if not self._chunks or len(self._chunks[-1].flags) >= CHUNK_ROWS:
             if self._chunks:  # Free the memory that growing columns allocate in advance.
                 last = self._chunks[-1]
-                last.numbers, last.digests, last.indexed = last.numbers[:], last.digests[:], last.indexed[:]
+                last.numbers, last.digests, last.flags = last.numbers[:], last.digests[:], last.flags[:]
             self._chunks.append(_Chunk())
             self._firsts.append(number)
         chunk = self._chunks[-1]
         chunk.mark_dirty()
         chunk.numbers.append(number)
         chunk.digests += digest
-        chunk.indexed.append(is_indexed)
-        if is_indexed:
-            self._index(number, digest)
+        chunk.flags.append(flags)
+        if flags & INDEXED:
+            self._index(number, digest, flags)
 
-    def _index(self, number: int, digest: bytes) -> None:
+    def _index(self, number: int, digest: bytes, flags: int) -> None:
         place = (digest[-2] & _BUCKET_MASK) << 8 | digest[-1]
         if place in self._buckets:
             self._buckets[place] += _ENTRY.pack(digest, number)
         else:
             self._buckets[place] = bytearray(_ENTRY.pack(digest, number))
         self.indexed += 1
+        self.indexed_by_flags[flags] += 1
 
     def remove(self, start: int, end: int, *, keeps_rows: bool = False) -> None:
         """Remove the rows whose numbers are in [start, end). With `keeps_rows`, they only leave the index."""
@@ -129,16 +138,16 @@ class DigestTable:
             chunk.mark_dirty()
             self._unindex(chunk, first, stop)
             if keeps_rows:
-                chunk.indexed[first:stop] = bytes(stop - first)
-            elif stop - first == len(chunk.indexed):
+                chunk.flags[first:stop] = chunk.flags[first:stop].translate(_UNINDEXED)
+            elif stop - first == len(chunk.flags):
                 del self._chunks[place], self._firsts[place]
             else:
-                del chunk.numbers[first:stop], chunk.indexed[first:stop]
+                del chunk.numbers[first:stop], chunk.flags[first:stop]
                 del chunk.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]
 
     def _unindex(self, chunk: _Chunk, first: int, stop: int) -> None:
         for at in range(first, stop):
-            if chunk.indexed[at]:
+            if chunk.flags[at] & INDEXED:
                 digest = chunk.digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES]
                 place, entry = (digest[-2] & _BUCKET_MASK) << 8 | digest[-1], _ENTRY.pack(digest, chunk.numbers[at])
                 bucket = self._buckets[place]
@@ -149,23 +158,25 @@ class DigestTable:
                 if not bucket:
                     del self._buckets[place]
                 self.indexed -= 1
+                self.indexed_by_flags[chunk.flags[at]] -= 1
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all rows outside `kept`, an ascending list of [start, end) ranges."""
         rows = [row for start, end in kept for row in self.between(start, end)]
         self.owner.mark_dirty()
         self._chunks, self._firsts, self._buckets, self.indexed = [], [], {}, 0
+        self.indexed_by_flags.clear()
         for row in rows:
             self.append(*row)
 
     # --- checkpoints ---
     def dump(self) -> list[DigestRow]:
         """Return all rows in a canonical form, for comparing states."""
-        return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.indexed))]
+        return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.flags))]
 
     def digest_rows(self, turn: int) -> Window:
         """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
-        return select_digest_window(self._chunks, (len(each.indexed) for each in self._chunks), _Chunk.row, turn)
+        return select_digest_window(self._chunks, (len(each.flags) for each in self._chunks), _Chunk.row, turn)
 
     def add_to_checkpoint(self, capture: Capture) -> bytes:
         """Add all rows to a checkpoint, and return their page numbers."""
@@ -174,20 +185,20 @@ class DigestTable:
     def load_pages(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from checkpoint pages."""
         for page in column_from_bytes(PAGE_NUMBERS, pages):
-            numbers, digests, indexed = msgpack.decode(reader.read(page))
-            chunk = _Chunk(numbers, digests, indexed)
+            numbers, digests, flags = msgpack.decode(reader.read(page))
+            chunk = _Chunk(numbers, digests, flags)
             self._chunks.append(chunk)
             self._firsts.append(chunk.numbers[0])
             reader.record_source_page(chunk, page)
             for at, number in enumerate(chunk.numbers):
-                if indexed[at]:
-                    self._index(number, digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES])
+                if flags[at] & INDEXED:
+                    self._index(number, digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES], flags[at])
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the index differs from the rows."""
         rows = self.dump()
         assert [row[0] for row in rows] == sorted({row[0] for row in rows})
-        wanted = [_ENTRY.pack(digest, number) for number, digest, is_indexed in rows if is_indexed]
+        wanted = [_ENTRY.pack(digest, number) for number, digest, flags in rows if flags & INDEXED]
         entries = [_ENTRY.pack(*each) for bucket in self._buckets.values() for each in _ENTRY.iter_unpack(bucket)]
         assert sorted(entries) == sorted(wanted)
-        assert len(wanted) == self.indexed
+        assert len(wanted) == self.indexed == sum(self.indexed_by_flags.values())

@@ -206,6 +206,11 @@ class GroupLimits:
         """The number of paused groups, and when the longest of their pauses began."""
         return len(self._paused_at_ms), next(iter(self._paused_at_ms.values()), None)
 
+    def slots_of(self, number: int) -> int:
+        """Return how many messages of a group may be unacked."""
+        _, _, slots = self._own.get(number, self._default)
+        return slots
+
     def holds_redeliveries(self, number: int) -> bool:
         """Return whether a group is paused or has a rate, so that each of its deliveries needs a turn."""
         own = self._own.get(number, self._default)

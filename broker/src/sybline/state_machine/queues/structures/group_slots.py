@@ -52,6 +52,22 @@ def append_to_groups(queue: QueueMessages, span: MessageRange, numbers: Sequence
         turns.schedule_new_groups(new, priority)
 
 
+def _prioritized(queue: QueueMessages, number: int) -> dict[int, MessageGroup]:
+    """Return a group's blocked messages that may overtake others, by priority. With one slot, none may."""
+    tables, turns, own = queue.marked, queue.turns, queue.group_limits
+    if not queue.ranks_groups or tables is None or turns is None:
+        return {}
+    if (turns.limit if own is None else own.slots_of(number)) <= 1:
+        return {}
+    return {priority: groups[number] for priority, groups in tables.groups_by_priority.items() if number in groups}
+
+
+def next_in_group(queue: QueueMessages, number: int, group: MessageGroup) -> MessageGroup:
+    """Return the part of a group whose first blocked message is delivered next: its highest priority, or all of it."""
+    parts = _prioritized(queue, number)
+    return parts[max(parts)] if parts else group
+
+
 def update_group_schedule(queue: QueueMessages, number: int, group: MessageGroup) -> None:
     """Add a group to the round-robin order or remove it, after its messages or its limit changed."""
     turns = queue.turns
@@ -59,7 +75,8 @@ def update_group_schedule(queue: QueueMessages, number: int, group: MessageGroup
     own = queue.group_limits
     free = turns.limit - group.slots if own is None else own.count_free_slots(number, group)
     if free > 0 and group.blocked:
-        turns.schedule_group(number, group, queue.max_priority and queue.priority_of(group.key_at(group.slots)), free)
+        part = next_in_group(queue, number, group) if queue.max_priority else group
+        turns.schedule_group(number, group, queue.max_priority and queue.priority_of(part.key_at(part.slots)), free)
         return
     if group.ticket:
         turns.remove(group)
@@ -117,7 +134,10 @@ def unblock_and_rotate_groups(queue: QueueMessages, numbers: Sequence[int], span
     queue.unblock(tables, span)
     queue.turns.remove(*groups)
     for number, group in zip(numbers, groups, strict=True):
-        group.take_slots(each)
+        if queue.max_priority and span.key != group.key_at(group.slots):  # With priorities, a turn has one group.
+            group.retake_slots(span.key, each)
+        else:
+            group.take_slots(each)
         if group.blocked:
             update_group_schedule(queue, number, group)
 
@@ -126,8 +146,15 @@ def is_within_group_unacked_limit(queue: QueueMessages, key: int) -> bool:
     """Return whether a blocked message's group is below its limit of unacked messages."""
     if queue.turns is None or queue.marked is None:
         return False
-    group = queue.marked.groups[queue.attributes_of(key).group]
-    return group.deliverable > 0 and key <= group.key_at(group.slots + group.deliverable - 1)
+    number = queue.marked.group_of(key)
+    group, parts = queue.marked.groups[number], _prioritized(queue, number)
+    if not (parts and group.deliverable):
+        return group.deliverable > 0 and key <= group.key_at(group.slots + group.deliverable - 1)
+    if own := queue.priority_of(key):
+        older = parts[own].count_blocked_before(key)
+    else:
+        older = group.count_blocked_before(key) - sum(part.count_blocked_before(key) for part in parts.values())
+    return older + sum(part.blocked for priority, part in parts.items() if priority > own) < group.deliverable
 
 
 def _unblock_first(queue: QueueMessages, tables: MessageAttributeTables, group: MessageGroup) -> None:
@@ -156,7 +183,7 @@ def leave_groups(queue: QueueMessages, key: int, messages: int) -> None:
 def rebuild_groups(queue: QueueMessages) -> None:
     """Rebuild the index of message groups. It excludes scheduled messages and waiting dead letters."""
     tables = queue.ensure_attribute_tables()
-    tables.groups, tables.blocked_by_priority = Groups(), {}
+    tables.groups, tables.blocked_by_priority, tables.groups_by_priority = Groups(), {}, {}
     if queue.max_priority:
         for span in tables.blocked:
             queue.index_blocked_by_priority(tables, span)

@@ -66,8 +66,17 @@ class MessageGroup(Struct, gc=False):
     def retake_slots(self, key: int, messages: int) -> None:
         """Give slots to consecutive blocked messages, which need not be the first."""
         start = self.find(key, self.slots, self.slots + self.blocked)
-        self._swap(self.find(key, 0, self.slots), start, start + messages)
+        del self.mutable_keys()[start * _KEY_BYTES : (start + messages) * _KEY_BYTES]
+        self.insert(self.find(key, 0, self.slots), key, messages)
         self.slots += messages
+
+    def insert(self, index: int, key: int, messages: int) -> None:
+        """Insert consecutive keys before the message at `index`."""
+        self.mutable_keys()[index * _KEY_BYTES : index * _KEY_BYTES] = array(KEYS, range(key, key + messages))
+
+    def count_blocked_before(self, key: int) -> int:
+        """Return how many blocked messages have a lower sort key."""
+        return self.find(key, self.slots, self.slots + self.blocked) - self.slots
 
     def return_slots(self, key: int, messages: int) -> None:
         """Block consecutive messages that have slots."""
@@ -95,6 +104,13 @@ class Groups(dict[int, MessageGroup]):
         else:
             group = self[number] = MessageGroup(bytes(added))
         return group
+
+    def insert_messages(self, number: int, key: int, messages: int) -> None:
+        """Like `add_messages`, for messages that need not be the newest."""
+        if (group := self.get(number)) is None:
+            self.add_messages(number, key, messages)
+        else:
+            group.insert(group.slots + group.count_blocked_before(key), key, messages)
 
     def remove_messages(self, number: int, key: int, messages: int) -> MessageGroup | None:
         """Remove messages from a group and return the group, or None if none of them was in it."""

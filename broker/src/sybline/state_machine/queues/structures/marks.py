@@ -31,7 +31,17 @@ UNMARKED: Final = MessageAttributes()
 class MessageAttributeTables:
     """A queue's tables of per-message attributes (marks), and its lists of scheduled and blocked messages."""
 
-    __slots__ = ("blocked", "blocked_by_priority", "expiries", "groups", "header_sizes", "marks", "overdue", "schedule")
+    __slots__ = (
+        "blocked",
+        "blocked_by_priority",
+        "expiries",
+        "groups",
+        "groups_by_priority",
+        "header_sizes",
+        "marks",
+        "overdue",
+        "schedule",
+    )
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
@@ -45,6 +55,7 @@ class MessageAttributeTables:
         self.blocked = RangeSet(owner)  # Messages that have none of the slots of their group.
         self.blocked_by_priority: dict[int, RangeSet] = {}  # The same, derived, in a queue with priorities (F-7).
         self.groups = Groups()
+        self.groups_by_priority: dict[int, Groups] = {}  # Only blocked messages, of the priorities above 0 (F-17).
 
     def attributes_of(self, key: int) -> MessageAttributes:
         """Return a message's delivery attributes, such as priority and group."""

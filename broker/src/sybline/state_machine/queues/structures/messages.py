@@ -18,6 +18,7 @@ from sybline.state_machine.metadata.sizes import OWN_SIZES, PerMessageSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.error_texts import ErrorTexts
 from sybline.state_machine.queues.structures.group_limits import GroupLimits
+from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.key_table import END, KeyTable
 from sybline.state_machine.queues.structures.marks import UNMARKED, MessageAttributes, MessageAttributeTables
@@ -84,6 +85,7 @@ class QueueMessages(Paged):
         "parked_bytes",
         "priorities",
         "range_sets",
+        "ranks_groups",
         "retained",
         "retained_bytes",
         "returned",
@@ -96,6 +98,7 @@ class QueueMessages(Paged):
         super().__init__()
         self.orders_groups = orders_groups  # A dead-letter queue only keeps the groups, for a redrive.
         self.max_priority = max_priority
+        self.ranks_groups = False  # Whether priorities can count within a group. The state sets it by its version.
         self.levels: tuple[PriorityLevel, ...] = (
             PriorityLevel(Runs(self), RangeSet(self)),
         )  # Those used so far, the lowest first.
@@ -337,11 +340,19 @@ class QueueMessages(Paged):
         if priority not in tables.blocked_by_priority:
             tables.blocked_by_priority[priority] = RangeSet(Paged())
         tables.blocked_by_priority[priority].add(span)
+        if priority:
+            groups = tables.groups_by_priority.setdefault(priority, Groups())
+            for grouped in tables.ranges_with_group(span.key, span.end):
+                groups.insert_messages(*grouped)
 
     def unblock(self, tables: MessageAttributeTables, span: MessageRange) -> None:
         tables.blocked.remove(span)
         if self.max_priority:
-            tables.blocked_by_priority[self.priority_of(span.key)].remove(span)
+            priority = self.priority_of(span.key)
+            tables.blocked_by_priority[priority].remove(span)
+            if priority:
+                for grouped in tables.ranges_with_group(span.key, span.end):
+                    tables.groups_by_priority[priority].remove_messages(*grouped)
 
     def blocked_with_priority(self, priority: int) -> RangeSet | None:
         """Return the blocked messages of a priority, or None if it never had any."""

@@ -1,0 +1,89 @@
+"""The headers with which a message carries its own rule of uniqueness (F-22)."""
+
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.amqp_codec.properties import (
+    UNIQUE_FOR_HEADER,
+    UNIQUE_REPLACE_HEADER,
+    UNIQUE_RETRY_HEADER,
+    UNIQUE_UNTIL_HEADER,
+)
+from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key, header_finder
+
+RULE_HEADERS: Final = frozenset((UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER))
+_PREFIX: Final = b"x-unique-"
+_FLAGS: Final = {"": False, "false": False, "0": False, "true": True, "1": True}
+_DIGITS_MAX: Final = 20
+
+
+class UniqueRule(NamedTuple):
+    """A message's unique key, and how the message takes it. None stands for the option of the queue."""
+
+    digest: bytes
+    until: str | None = None  # "delivery", "ack", or "" for none.
+    for_ms: int | None = None
+    is_retry: bool = False
+    replaces: bool = False
+    is_carried: bool = True  # A delay queue keeps the key for the next queue. Before state version 8, none did.
+
+    @property
+    def may_be_dropped(self) -> bool:
+        return not (self.is_retry or self.replaces)
+
+
+def has_unique_keys(sets: Iterable[bytes]) -> bool:
+    """Return whether any of these header sets may have a unique key."""
+    return b"".join(sets).find(UNIQUE_KEY_NAME) >= 0
+
+
+def read_unique_rule(stored: bytes) -> UniqueRule | None:
+    """Return the rule in a valid header set, or None if it has no key."""
+    if not (digest := hash_unique_key(stored)):
+        return None
+    try:
+        return parse_rule(header_finder(stored), digest) if _PREFIX in stored else UniqueRule(digest)
+    except ValueError:  # Adapters reject these headers, except in a message that another broker has accepted.
+        return UniqueRule(digest)
+
+
+def check_rule_headers(stored: bytes) -> None:
+    """Raise ValueError if a header set has an invalid rule."""
+    if stored.find(_PREFIX) >= 0:
+        parse_rule(header_finder(stored))
+
+
+def has_own_rule(stored: bytes) -> bool:
+    """Return whether a header set has a key, and a rule that an earlier release would ignore."""
+    rule = read_unique_rule(stored) if _PREFIX in stored else None
+    return rule is not None and rule != UniqueRule(rule.digest)
+
+
+def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule:
+    """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, for an invalid one."""
+    until, for_ms = _as_text(find(UNIQUE_UNTIL_HEADER)), _as_text(find(UNIQUE_FOR_HEADER))
+    if until not in ("", "delivery", "ack", "none"):
+        raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: it must be delivery, ack or none")
+    is_number = for_ms.isascii() and for_ms.isdigit() and len(for_ms) <= _DIGITS_MAX
+    if for_ms and not (is_number and int(for_ms) <= limits.UNIQUE_FOR_MS_MAX):
+        allowed = f"a whole number of milliseconds from 0 to {limits.UNIQUE_FOR_MS_MAX}"
+        raise ValueError(f"invalid header {UNIQUE_FOR_HEADER}: it must be {allowed}")
+    is_retry, replaces = _read_flag(find, UNIQUE_RETRY_HEADER), _read_flag(find, UNIQUE_REPLACE_HEADER)
+    if replaces and until == "none":
+        raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: with {UNIQUE_REPLACE_HEADER}, it cannot be none")
+    own_until = "" if until == "none" else until or None
+    # A retry copies its job's headers, and must not delete a newer update.
+    return UniqueRule(digest, own_until, int(for_ms) if for_ms else None, is_retry, replaces and not is_retry)
+
+
+def _read_flag(find: Callable[[str], object], name: str) -> bool:
+    if (flag := _FLAGS.get(_as_text(find(name)).lower())) is None:
+        raise ValueError(f"invalid header {name}: it must be true or false")
+    return flag
+
+
+def _as_text(value: object) -> str:
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    return "" if value is None else str(value)

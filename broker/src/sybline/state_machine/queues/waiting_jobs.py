@@ -1,0 +1,107 @@
+"""Changes jobs that wait: replaces or cancels them by their unique key, frees a key, and ends delays (F-23, F-24)."""
+
+from collections.abc import Iterator
+from itertools import islice
+
+from sybline import limits
+from sybline.state_machine.commands import CancelByKey, FreeKey, RunNow
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.queues import peeking, removal, uniqueness
+from sybline.state_machine.queues.dead_lettering import dead_letters
+from sybline.state_machine.queues.enqueue import storing
+from sybline.state_machine.queues.leases import requeuing
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
+from sybline.state_machine.state import State
+
+
+def find_waiting(queue: Queue, digest: bytes) -> list[MessageRange]:
+    """Return the newest messages that take a key and are not leased."""
+    return list(islice(_waiting_holders(queue, digest), limits.KEY_HOLDERS_PER_COMMAND_MAX))
+
+
+def _waiting_holders(queue: Queue, digest: bytes) -> Iterator[MessageRange]:
+    if queue.unique is None:
+        return
+    for key, _, _ in queue.unique.of_messages.find_all(digest):
+        if queue.leased.at(key) is None:
+            span = next(queue.ranges(key, key + 1))
+            span.key, span.count = key, 1
+            yield span
+
+
+def fits_instead(queue: Queue, waiting: list[MessageRange], size_bytes: int) -> bool:
+    """Return whether deleting these messages makes enough room for their replacement."""
+    if not (waiting and queue.config.max_bytes):
+        return bool(waiting)
+    freed = sum([queue.body_bytes(span.key, 1, span.size_bytes) for span in waiting])
+    return size_bytes <= freed + max(0, queue.config.max_bytes - queue.usage[1])
+
+
+def delete_waiting(state: State, queue: Queue, waiting: list[MessageRange], reason: str) -> None:
+    """Remove what `find_waiting` has returned."""
+    for span in waiting:
+        queue.detach_range(span)
+        removal.remove(state, queue, span, reason)
+
+
+def _find_queue(state: State, command: CancelByKey | FreeKey | RunNow, feature: str) -> Queue | Rejected:
+    if (rejected := authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))) is not None:
+        return rejected
+    if (queue := state.find_queue(command.caller, command.queue)) is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    return queue if queue.history is None else Rejected(Reason.NOT_FOR_STREAMS, queue.name, (feature,))
+
+
+def decide_cancel_by_key(state: State, meta: Meta, command: CancelByKey) -> Decision:
+    """Handle CancelByKey. The reply counts the deleted messages."""
+    if isinstance(queue := _find_queue(state, command, "unique keys"), Rejected):
+        return queue
+    if not (waiting := find_waiting(queue, command.digest)):
+        return Moved(0)
+
+    def change() -> AnyReply:
+        delete_waiting(state, queue, waiting, removal.CANCELLED)
+        queue.ensure_unique_keys().end_windows(command.digest)  # The job has not run, so it may be sent again.
+        dead_letters.on_space_freed(state, queue)
+        return Moved(len(waiting))
+
+    return change
+
+
+def decide_free_key(state: State, meta: Meta, command: FreeKey) -> Decision:
+    """Handle FreeKey. The reply counts the messages that took the key, and is at least 1 if it was taken."""
+    if isinstance(queue := _find_queue(state, command, "unique keys"), Rejected):
+        return queue
+    if not uniqueness.is_duplicate(state, queue, command.digest):
+        return Moved(0)
+
+    def change() -> AnyReply:
+        unique = queue.ensure_unique_keys()
+        rows = list(islice(unique.of_messages.find_all(command.digest), limits.KEY_HOLDERS_PER_COMMAND_MAX))
+        unique.free(MessageRange(key, 1, 0, 0) for key, _, _ in rows)
+        unique.end_windows(command.digest)
+        return Moved(max(1, len(rows)))
+
+    return change
+
+
+def decide_run_now(state: State, meta: Meta, command: RunNow) -> Decision:
+    """Handle RunNow. The reply counts the messages whose delay it has ended."""
+    if isinstance(queue := _find_queue(state, command, "run-now"), Rejected):
+        return queue
+
+    def change() -> AnyReply:
+        started = 0
+        for span in peeking.messages_at(queue, command.positions):
+            if queue.delayed.at(span.key) is not None:
+                requeuing.end_delay(state, queue, span)
+                started += 1
+            else:
+                started += storing.release_early(state, queue, span.key)
+        return Moved(started)
+
+    return change
