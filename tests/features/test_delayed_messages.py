@@ -37,8 +37,8 @@ async def test_delivery_time_in_the_past_delivers_immediately(broker: Broker) ->
     assert await drain(broker, "q") == [b"1"]
 
 
-async def test_a_delay_is_at_most_30_days(broker: Broker) -> None:
+async def test_a_delay_is_at_most_two_years(broker: Broker) -> None:
     await broker.create_queue("q")
-    await broker.publish("q", b"1", delay=timedelta(days=30))
+    await broker.publish("q", b"1", delay=timedelta(days=731))
     with pytest.raises(ValueError, match="delay"):
-        await broker.publish("q", b"2", delay=timedelta(days=30, seconds=1))
+        await broker.publish("q", b"2", delay=timedelta(days=731, seconds=1))

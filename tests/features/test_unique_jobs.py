@@ -6,6 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline import Broker, BrokerError, PublishError, limits
+from tests.support.amqp import serving_amqp
 from tests.support.examples import receive, take
 from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish, put_policy
@@ -148,3 +149,50 @@ async def test_ack_and_the_longer_time_apply_if_a_queue_and_its_policy_differ(am
     put_policy(amqp.api, {"unique-until": "ack", "unique-for": 5_000})
     options = amqp.api.log.machine.queue_options("q")
     assert (options.unique_until, options.unique_for_ms) == ("ack", 60_000)
+
+
+async def test_two_jobs_of_a_plain_queue_have_their_own_rules_and_a_retry_keeps_its_key(broker: Broker) -> None:
+    await broker.create_queue("q")
+
+    async def is_dropped(until: str, **options) -> bool:
+        return bool(await broker.publish("q", b"job", unique_key=until, unique_until=until, **options))
+
+    assert [await is_dropped(each) for each in ("ack", "delivery") * 2] == [False, False, True, True]
+    async with broker.consume("q", prefetch=2) as consumer:
+        running, _ = await receive(consumer), await receive(consumer)
+        assert [await is_dropped(each) for each in ("ack", "delivery")] == [True, False]
+        assert not await is_dropped("ack", unique_retry=True, delay=60)
+        await running.ack()
+        assert await is_dropped("ack")
+
+
+async def test_freed_key_can_be_used_within_its_time(broker: Broker) -> None:
+    await broker.create_queue("q")
+    assert list(await broker.publish_many("q", [b"1", b"2"], unique_key="k", unique_for="1h")) == [1]
+    assert [await broker.free_key("q", unique_key="k") for _ in range(2)] == [True, False]
+    assert await broker.publish("q", b"3", unique_key="k", unique_for="1h") is None
+
+
+@pytest.mark.parametrize("name", ["x-unique-until", "x-unique-for", "x-unique-retry", "x-unique-replace"])
+async def test_invalid_rule_is_named_in_the_error(amqp, name: str) -> None:
+    channel, headers = await confirming(amqp, "q"), {KEY: "k", name: "-1"}
+    async with connect(amqp.api) as broker:
+        with pytest.raises(PublishError, match=f"invalid header {name}: it must be"):
+            await broker.publish("q", b"job", headers)
+        with pytest.raises(ValueError, match="need a unique_key"):
+            await broker.publish("q", b"job", replace=True)
+    assert await publish(channel, "q", headers=headers) == "channel.close"
+
+
+@pytest.mark.slow
+async def test_cluster_that_is_not_upgraded_rejects_a_rule() -> None:
+    async with serving_amqp(version=7) as amqp, connect(amqp.api) as broker:
+        channel = await confirming(amqp)
+        await broker.create_queue("q")
+        for options in ({}, {"delay": 1}):
+            with pytest.raises(BrokerError, match="upgrade") as raised:
+                await broker.publish("q", b"rule", unique_key="k", unique_until="ack", **options)
+            print(repr(raised.value))
+        await broker.publish("q", b"key", unique_key="k")
+        assert await drain(channel, "q") == [b"key"]
+        print(await publish(channel, "q", headers={KEY: "k", "x-unique-retry": True}))

@@ -27,6 +27,7 @@ from sybline.state_machine.commands import (
     Bind,
     BootstrapAdmin,
     Caller,
+    CancelByKey,
     ChangeBatch,
     ChangeGroups,
     ChangePassword,
@@ -59,6 +60,7 @@ from sybline.state_machine.commands import (
     EnqueueMigrated,
     EnqueuePart,
     Expressions,
+    FreeKey,
     FreeUniqueKeys,
     KeepExchange,
     LeaseMessages,
@@ -93,6 +95,7 @@ from sybline.state_machine.commands import (
     ResumeConsumer,
     ResumeExpiry,
     RouteDeadLetters,
+    RunNow,
     Scope,
     SetClaim,
     SetClock,
@@ -121,6 +124,7 @@ from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
@@ -131,6 +135,7 @@ from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, fr
 
 Log = list[tuple[Meta, AnyCommand]]
 USERS = ("root", "ann", "bob")
+_UNIQUE_RULES = (("x-unique-until", "ack"), ("x-unique-for", 2_000), ("x-unique-retry", 1), ("x-unique-replace", 1))
 QUEUES = ("a", "b", "a-dlq", "b-dlq")
 KEYS = ("k1", "k2", "k3")
 ROLES = ("ADMIN", "PRODUCER", "CONSUMER", "narrow")
@@ -470,7 +475,14 @@ class CommandLog:
         of_queue, of_group = (
             tuple((name, rng.choice(values)) for name, values in each.items()) for each in (options, own)
         )
-        keyed = replace(frame, headers=join_headers((1, header_set({"x-deduplication-header": key})) for key in keys))
+        rule = {}
+        if self._machine.version >= versions.OWN_UNIQUE_RULES:
+            if rng.random() < 0.2:
+                by_key = rng.choice((CancelByKey, FreeKey))(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
+                return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))
+            rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))
+        sets = [header_set({"x-deduplication-header": key, **rule}) for key in keys]
+        keyed = replace(frame, headers=join_headers((1, each) for each in sets))
         changes = ChangeQueue(caller, queue, of_queue), ChangeGroups(caller, queue, ((rng.choice("gh"), of_group),))
         return rng.choices((keyed, *changes), (4, 2, 1))[0]
 

@@ -53,6 +53,7 @@ MARKED_ROWS_MAX: Final = 1_000  # The most rows of a frame that has delays, TTLs
 
 # --- Delivery features ---
 DELAY_MS_MAX: Final = 731 * 24 * 3_600 * 1000  # The longest delay of a publish: two years, with a leap day (F-1).
+FORMER_DELAY_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The same before state version 8.
 BACKOFF_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest delay of a retry (F-5).
 TTL_MS_MAX: Final = 10 * 365 * 24 * 3_600 * 1000  # The longest TTL of a message or a queue.
 TTL_MS_MIN: Final = 50  # A shorter TTL counts as this one, because a lease may need a commit (F-3).

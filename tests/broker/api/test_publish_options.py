@@ -110,7 +110,7 @@ async def test_an_invalid_option_rejects_only_its_message(api: Api, client: Clie
     response = await publish_frame(client, request)
     assert {each.code for each in response.refusals} == {"INVALID_ARGUMENT"}
     assert {each.sequence: each.text for each in response.refusals} == {
-        2: "delay_ms must be from 0 to 2592000000, not 2592000001",
+        2: "delay_ms must be from 0 to 63158400000, not 63158400001",
         3: "a message may have either delay_ms or deliver_at_ms, not both",
         5: f"ttl_ms must be from 0 to 315360000000, not {2**64 - 1}",
         6: "priority must be from 0 to 255, not 256",

@@ -26,10 +26,10 @@ def run(api: Api, monkeypatch: pytest.MonkeyPatch) -> Run:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ("--delay 2592001", "delay must be from 0 to 2592000 seconds"),
+        ("--delay 63158401", "delay must be from 0 to 63158400 seconds"),
         ("--ttl 0", "ttl must be more than 0"),
         ("--ttl soon", "--ttl: 'soon' is not allowed: give a number of seconds, or a duration"),
-        ("--delay 31d", "delay must be from 0 to 2592000 seconds"),
+        ("--delay 732d", "delay must be from 0 to 63158400 seconds"),
         ("--deliver-at tomorrow", "give a time with a time zone"),
         ("--deliver-at 2020-01-01T00:00", "must have a time zone"),
         ("--priority 256", "from 0 to 255"),

@@ -50,14 +50,14 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> Frames:
 @pytest.mark.parametrize(
     ("options", "error", "text"),
     [
-        ({"delay": -1}, ValueError, r"delay must be from 0 to 2592000 seconds \(30 days\), not -1"),
-        ({"delay": timedelta(days=31)}, ValueError, "delay must be from 0 to 2592000"),
+        ({"delay": -1}, ValueError, r"delay must be from 0 to 63158400 seconds \(731 days\), not -1"),
+        ({"delay": timedelta(days=732)}, ValueError, "delay must be from 0 to 63158400"),
         ({"delay": math.nan}, ValueError, "delay must be from 0"),
         ({"delay": "5"}, TypeError, "delay must be a number of seconds or a timedelta, or have a unit"),
         ({"ttl": 0}, ValueError, "ttl must be more than 0 and at most 315360000"),
         ({"ttl": math.inf}, ValueError, "ttl must be more than 0"),
         ({"deliver_at": datetime.fromisoformat("2030-01-01")}, ValueError, "deliver_at must have a time zone"),
-        ({"deliver_at": datetime.max.replace(tzinfo=UTC)}, ValueError, "deliver_at must be at most 30 days from now"),
+        ({"deliver_at": datetime.max.replace(tzinfo=UTC)}, ValueError, "deliver_at must be at most 731 days from now"),
         ({"deliver_at": 5}, TypeError, "deliver_at must be a datetime"),
         ({"deliver_at": datetime.fromtimestamp(1, UTC), "delay": 1}, ValueError, "either delay or deliver_at"),
         ({"priority": 256}, ValueError, "priority must be from 0 to 255, not 256"),

@@ -127,3 +127,18 @@ async def test_nack_carries_an_error_by_which_messages_are_counted_and_purged(si
         assert (await site.ask("POST", "/Queues/PurgeMatching", {"name": "jobs", "filter": empty})).status == 400
     assert (await site.ask("POST", "/Queues/PurgeMatching", wanted)).data["purged"] == "1"
     assert await site.counts("jobs") == (1, 0)
+
+
+async def test_waiting_job_is_replaced_run_now_and_cancelled(site: Site) -> None:
+    await site.create_queue("jobs")
+    job, named = {"routing_key": "jobs", "body": "b25l", "delay_ms": 60_000}, {"name": "jobs", "unique_key": "k"}
+    assert (await site.ask("POST", "/Messaging/PublishMessage", job | {"replace": True})).status == 400
+    for rule, duplicate_in in (
+        ({"unique_until": "ack"}, []),
+        ({"replace": True}, []),
+        ({"unique_for_ms": 5}, ["jobs"]),
+    ):
+        response = await site.ask("POST", "/Messaging/PublishMessage", job | rule | {"unique_key": "k"})
+        assert response.data["duplicate_in"] == duplicate_in
+    assert (await site.ask("POST", "/Queues/RunMatching", {"name": "jobs", "all": True})).data["released"] == "1"
+    assert (await site.ask("POST", "/Queues/CancelByKey", named)).data["cancelled"] == "1"

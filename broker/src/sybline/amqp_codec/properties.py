@@ -72,3 +72,15 @@ def join_properties(values: Mapping[str, bytes]) -> bytes:
         for name, size in _list_present_properties(flags)
     ]
     return flags + b"".join(fields)
+
+
+def unique_headers(key: str, until: str, for_ms: int | None, *, is_retry: bool, replaces: bool) -> dict[str, str]:
+    """Return the headers that stand for the publish options of a unique job."""
+    headers = {
+        UNIQUE_KEY_HEADER: key,
+        UNIQUE_UNTIL_HEADER: until,
+        UNIQUE_FOR_HEADER: "" if for_ms is None else str(for_ms),
+        UNIQUE_RETRY_HEADER: "true" if is_retry else "",
+        UNIQUE_REPLACE_HEADER: "true" if replaces else "",
+    }
+    return {name: value for name, value in headers.items() if value}

@@ -69,7 +69,8 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
     """
     options: PublishKeywords = {}
     properties, headers = message["properties"], message["headers"]
-    delay_s = min(delay_s, limits.DELAY_MS_MAX / 1000)
+    if headers.get("eta"):  # The worker waits for the rest, so the delay can be one that every release accepts.
+        delay_s = min(delay_s, limits.FORMER_DELAY_MS_MAX / 1000)
     if delay_s > 0:
         options["delay"] = delay_s
     if GROUP_HEADER in headers and (group := headers[GROUP_HEADER]) not in (None, ""):

@@ -2,11 +2,11 @@
 
 import asyncio
 import warnings
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, NoReturn, Self, Unpack
+from typing import Any, Literal, NoReturn, Self, Unpack
 from weakref import finalize
 
 from sybline.client import compat
@@ -16,6 +16,7 @@ from sybline.client.consumer import Consumer, check_prefetch, check_priority, re
 from sybline.client.declarations import OPTION_METHODS, build_definition, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, as_members_too_old_error
 from sybline.client.exchanges import ExchangeMethods
+from sybline.client.filters import build_filter
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
@@ -436,6 +437,60 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """
         response = await self._call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name=queue, all=True), timeout)
         return int(response.purged)
+
+    async def cancel(self, queue: str, *, unique_key: str, timeout: float | None = None) -> int:
+        """Delete the waiting messages that take a unique key, and return how many. With 0, the job may have started.
+
+        Args:
+            queue: The name of the queue.
+            unique_key: The key with which the job was published.
+            timeout: Seconds for the whole call.
+        """
+        request = queues_pb2.CancelByKeyRequest(name=queue, unique_key=unique_key)
+        return int((await self._call("Queues.CancelByKey", request, timeout)).cancelled)
+
+    async def free_key(self, queue: str, *, unique_key: str, timeout: float | None = None) -> bool:
+        """Free a unique key without deleting a message, and return whether it was taken.
+
+        Args:
+            queue: The name of the queue.
+            unique_key: The key.
+            timeout: Seconds for the whole call.
+        """
+        request = queues_pb2.FreeKeyRequest(name=queue, unique_key=unique_key)
+        return bool((await self._call("Queues.FreeKey", request, timeout)).was_taken)
+
+    async def run_now(
+        self,
+        queue: str,
+        *,
+        headers: Mapping[str, str] | None = None,
+        states: Sequence[Literal["scheduled", "delayed"]] = (),
+        timeout: float | None = None,
+        **conditions: str,
+    ) -> int:
+        """End the delay or the backoff of the messages that meet all conditions, and return how many.
+
+        Args:
+            queue: The name of the queue.
+            headers: Headers that a message must have.
+            states: "scheduled" selects delayed publishes, and "delayed" selects retries. Default: both.
+            timeout: Seconds for each step of the scan.
+            **conditions: `unique_key`, or those of a filter: `job`, `job_id`, `group`, `contains` and `error`.
+
+        Raises:
+            BrokerError: with the reason `INVALID_ARGUMENT`, if there is no condition. To select all, name both states.
+        """
+        request, released = (
+            queues_pb2.RunMatchingRequest(name=queue, filter=build_filter(headers, states, conditions)),
+            0,
+        )
+        while True:
+            response = await self._call("Queues.RunMatching", request, timeout)
+            released += int(response.released)
+            if response.progress.complete:
+                return released
+            request.cursor = response.progress.cursor
 
     async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
         """Return the message counts and the options of a queue.

@@ -5,7 +5,6 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
-from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.client.errors import PublishError
 from sybline.v1 import streams_pb2 as pb
 
@@ -19,11 +18,6 @@ class EncodedHeaders(NamedTuple):
     items: tuple[tuple[str, str | bytes], ...]
     message: pb.Headers
     size: int
-
-
-def with_unique_key(headers: Headers, unique_key: str) -> Headers:
-    """Return a message's headers with the one that carries the publish option `unique_key`."""
-    return {**headers, UNIQUE_KEY_HEADER: unique_key} if unique_key else headers
 
 
 def encode_headers(headers: Headers) -> EncodedHeaders:

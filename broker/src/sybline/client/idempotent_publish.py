@@ -16,7 +16,7 @@ from sybline.client.errors import (
     read_reason,
 )
 from sybline.client.frame import NO_ROUTE, Skipped
-from sybline.client.headers import Headers, encode_headers, with_unique_key
+from sybline.client.headers import Headers, encode_headers
 from sybline.client.payload import Body, check_idempotency_key, check_key, check_size, to_bytes
 from sybline.client.publish_options import PublishOptions
 from sybline.client.timeouts import effective_timeout_s
@@ -40,7 +40,8 @@ async def publish_idempotently(
     check_idempotency_key(idempotency_key)
     check_key(key, options.exchange)
     data = to_bytes(body)
-    headers = with_unique_key(headers, options.unique_key)
+    if options.unique_headers:
+        headers = {**headers, **dict(options.unique_headers)}
     encoded = encode_headers(headers)
     check_size(len(data), encoded.size)
     if acks := connection.order.list_acks_before([(options.exchange, key) if options.exchange else key]):

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, TypeAlias, TypedDict
 
 from sybline import limits
+from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER, unique_headers
 from sybline.clock import SystemClock
 from sybline.util.durations import to_seconds
 
@@ -20,14 +21,18 @@ class PublishKeywords(TypedDict, total=False):
 
     Attributes:
         exchange: The exchange that routes the message. Default: the default exchange.
-        delay: Seconds, a timedelta or a text such as "5min" until the message is ready for consumers, up to 30 days.
-        deliver_at: When the message is ready, as a datetime with a time zone, up to 30 days from now.
+        delay: Seconds, a timedelta or a text such as "5min" until the message is ready for consumers, up to 2 years.
+        deliver_at: When the message is ready, as a datetime with a time zone, up to 2 years from now.
         ttl: The duration after which the message expires, counted from when it is ready.
         priority: From 0 to 255; higher is delivered first. A queue caps it at its `max_priority`.
         group: Messages of one group are delivered one at a time, in order, unless the queue sets `group_max_unacked`.
             At most 255 bytes.
         unique_key: A queue with `unique_until` or `unique_for_ms` drops the message while this key is taken. It is sent
-            as the header `x-deduplication-header`.
+            as the header `x-deduplication-header`. The next four need it, and release 0.8.0 on all members.
+        unique_until: "delivery", "ack" or "none": until when this message takes its key, whatever its queue says.
+        unique_for: Likewise, the duration for which it takes the key, up to 30 days.
+        unique_retry: The message continues the job that has its key. It takes the key too, and is never dropped.
+        replace: Delete the waiting message with this key, if this one is stored. It needs the permission PurgeQueue.
         mandatory: Whether it is an error if no queue is bound to the routing key. Default: True.
     """
 
@@ -38,6 +43,10 @@ class PublishKeywords(TypedDict, total=False):
     priority: int | None
     group: str | None
     unique_key: str | None
+    unique_until: str | None
+    unique_for: Duration | None
+    unique_retry: bool | None
+    replace: bool | None
     mandatory: bool
 
 
@@ -51,16 +60,17 @@ class PublishOptions(NamedTuple):
     priority: int = 0
     group: str = ""
     mandatory: bool = True
-    unique_key: str = ""
+    unique_headers: tuple[tuple[str, str], ...] = ()
 
     @property
     def needs_release_after_0_2(self) -> bool:
-        """Whether any option needs a release after 0.2.0. The client implements `mandatory` and `unique_key`."""
+        """Whether any option needs a release after 0.2.0. The client implements `mandatory` and the headers."""
         return any(self[:-2])
 
 
 DEFAULT_OPTIONS: Final = PublishOptions()
 _NAMES: Final = PublishKeywords.__optional_keys__
+_RULE_NAMES: Final = frozenset(("unique_until", "unique_for", "unique_retry", "replace"))
 
 
 def read_options(keywords: PublishKeywords) -> PublishOptions | None:
@@ -87,9 +97,33 @@ def read_options(keywords: PublishKeywords) -> PublishOptions | None:
         _read_priority(keywords.get("priority")),
         _read_name("group", keywords.get("group"), limits.GROUP_BYTES_MAX),
         mandatory,
-        _read_name("unique_key", keywords.get("unique_key"), limits.HEADERS_BYTES_MAX),
+        _read_unique_headers(keywords),
     )
     return None if options == DEFAULT_OPTIONS else options
+
+
+def _read_unique_headers(keywords: PublishKeywords) -> tuple[tuple[str, str], ...]:
+    key = _read_name("unique_key", keywords.get("unique_key"), limits.HEADERS_BYTES_MAX)
+    if _RULE_NAMES.isdisjoint(keywords):
+        return ((UNIQUE_KEY_HEADER, key),) if key else ()
+    until, duration, for_ms = keywords.get("unique_until"), keywords.get("unique_for"), None
+    is_retry, replaces = _read_flag("unique_retry", keywords), _read_flag("replace", keywords)
+    if until not in (None, "delivery", "ack", "none"):
+        raise ValueError(f"unique_until must be delivery, ack or none, not {until!r:.50}")
+    if replaces and until == "none":
+        raise ValueError("with replace, unique_until cannot be none: the next message could not find this one")
+    if duration is not None:
+        for_ms = read_duration_ms("unique_for", duration, limits.UNIQUE_FOR_MS_MAX, may_be_zero=True)
+    headers = unique_headers(key, until or "", for_ms, is_retry=is_retry, replaces=replaces)
+    if headers and not key:
+        raise ValueError("unique_until, unique_for, unique_retry and replace need a unique_key")
+    return tuple(headers.items())
+
+
+def _read_flag(name: str, keywords: PublishKeywords) -> bool:
+    if not isinstance(flag := keywords.get(name), bool | None):
+        raise TypeError(f"{name} must be True or False, not {type(flag).__name__}")
+    return bool(flag)
 
 
 def read_duration_ms(name: str, duration: Duration, most_ms: int, *, may_be_zero: bool) -> int:

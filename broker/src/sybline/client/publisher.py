@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.client.connection import Connection
 from sybline.client.errors import BatchPublishError, BrokerError, ClosedError, UnavailableError
 from sybline.client.frame import MESSAGE_COST, Confirm, Frame, Skipped
-from sybline.client.headers import NO_HEADERS, EncodedHeaders, Headers, encode_headers, with_unique_key
+from sybline.client.headers import NO_HEADERS, EncodedHeaders, Headers, encode_headers
 from sybline.client.payload import Body, check_key, check_size, to_batch, to_bytes
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishKeywords, PublishOptions, read_options
 from sybline.client.publish_stream import PublishStream
@@ -238,8 +238,8 @@ class Publisher(PublishStream):
             check_key(key, options.exchange)
         if type(body) is not bytes:
             body = to_bytes(body)
-        if options.unique_key:
-            headers = with_unique_key(headers, options.unique_key)
+        if options.unique_headers:
+            headers = {**headers, **dict(options.unique_headers)}
         encoded = self._encode_headers_cached(headers) if headers else None
         size = check_size(len(body), 0 if encoded is None else encoded.size)
         needs_release_after_0_2 = not body or (options is not DEFAULT_OPTIONS and options.needs_release_after_0_2)

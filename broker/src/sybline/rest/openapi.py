@@ -75,6 +75,9 @@ _REQUIRED: Final = {
     "sybline.v1.PeekMessagesRequest": "name",
     "sybline.v1.PromoteMemberRequest": "id expected_version",
     "sybline.v1.PurgeMatchingRequest": "name",
+    "sybline.v1.RunMatchingRequest": "name",
+    "sybline.v1.CancelByKeyRequest": "name unique_key",
+    "sybline.v1.FreeKeyRequest": "name unique_key",
     "sybline.v1.PurgeQueueRequest": "name",
     "sybline.v1.PutPolicyRequest": "policy",
     "sybline.v1.PutRoleRequest": "name rights",
@@ -149,6 +152,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "routingKey": "orders",
     "routing_key": "orders",
     "size": 100_000,
+    "unique_key": "booking-7",
     "username": "shop",
 }
 _DELETING: Final = ("Clear", "Delete", "Release", "Remove", "UserInformation")  # Name prefixes of destructive requests.

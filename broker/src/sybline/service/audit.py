@@ -27,6 +27,9 @@ _AUDITED: Final = frozenset(
         commands.ChangeGroups,
         commands.DeleteQueue,
         commands.Purge,
+        commands.FreeKey,
+        commands.CancelByKey,
+        commands.RunNow,
         commands.Redrive,
         commands.Replay,
         commands.ResetReader,
@@ -117,7 +120,7 @@ def audit_change(
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
-    if isinstance(command, commands.Purge | commands.Redrive):
+    if isinstance(command, commands.Purge | commands.Redrive | commands.RunNow | commands.CancelByKey):
         changed |= _describe_messages(reply, scan or ScanAudit({}))
     if (
         isinstance(command, commands.DeclareQueue | commands.ConfigureQueue)

@@ -397,7 +397,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.FRAME_MISSING: _publish_frame_missing_error,
     Reason.SKIPPED: _template_mapper("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
     Reason.DELAY_TOO_LONG: _template_mapper(
-        "INVALID_ARGUMENT", "deliver_at_ms must be at most {2} ms from now, not {1} ms"
+        "INVALID_ARGUMENT", "delay_ms and deliver_at_ms must be at most {2} ms from now, not {1} ms"
     ),
     Reason.MESSAGE_NOT_FOUND: lambda refused: ack_error(refused.reason, refused.subject),
     Reason.LEASE_LOST: lambda refused: ack_error(refused.reason, refused.subject),

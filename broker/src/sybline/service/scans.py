@@ -166,7 +166,7 @@ class Scan:
         states = wanted.possible_states
         if self._notices_unblocking(wanted) or (LEASED in states and READY not in states):
             self._window = self._bounds.end
-        async for batch in self._batches(wanted, fields):
+        async for batch in self.batches(wanted, fields):
             yield sorted(batch, reverse=True) if self._window else batch
 
     async def batches_to_redrive(self, wanted: MessageFilter, count: int) -> AsyncIterator[list[Match]]:
@@ -175,12 +175,12 @@ class Scan:
         It must keep their order, so it cannot run from the tail. It selects all of them before it moves the first.
         """
         if READY not in wanted.states or not self._notices_unblocking(wanted):
-            async for batch in self._batches(wanted):
+            async for batch in self.batches(wanted):
                 yield batch
             return
         found, ends_s = list[Match](), self._call.remaining_s() / 2
         while not self.is_complete and not 0 < count <= len(found):
-            found += [each async for batch in self._batches(wanted) for each in batch]
+            found += [each async for batch in self.batches(wanted) for each in batch]
             if min(count or len(found), len(found)) > SELECTED_AT_ONCE_MAX or self._call.remaining_s() < ends_s:
                 text = "too many ready messages to select in one call; add the state blocked, or a count up to {}"
                 raise invalid("filter", text, SELECTED_AT_ONCE_MAX)
@@ -201,7 +201,7 @@ class Scan:
         else:
             self.place = match.place
 
-    async def _batches(self, wanted: MessageFilter, fields: Sequence[CountedField] = ()) -> AsyncIterator[list[Match]]:
+    async def batches(self, wanted: MessageFilter, fields: Sequence[CountedField] = ()) -> AsyncIterator[list[Match]]:
         """Like `slices`, for a change: sparse matches are joined, because each batch costs a commit."""
         # Spare those that have become due since the start: a count has not included them, or they are at the tail.
         if self._window or (wanted.states and SCHEDULED not in wanted.states):

@@ -11,13 +11,14 @@ import structlog
 
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.losses import Loss, Losses
-from sybline.state_machine.queues.removal import CYCLE, LOST, QUEUE_EXPIRED, UNROUTABLE
+from sybline.state_machine.queues.removal import CANCELLED, CYCLE, LOST, QUEUE_EXPIRED, REPLACED, UNROUTABLE
+from sybline.state_machine.queues.uniqueness import DUPLICATE
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 LOSS_LOG_S: Final = 5.0
 ROUTINE_LOG_S: Final = 300.0
 LOSS_LINES_MAX: Final = 20
-_ROUTINE_REASONS: Final = (EXPIRED, OVERFLOW, CYCLE)
+_ROUTINE_REASONS: Final = (EXPIRED, OVERFLOW, CYCLE, REPLACED, CANCELLED, DUPLICATE)
 
 log = structlog.get_logger(__name__)
 

@@ -21,7 +21,7 @@ from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
-from sybline.state_machine.queues.uniqueness import DUPLICATE, split_duplicates
+from sybline.state_machine.queues.uniqueness import split_duplicates
 from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_throttling_option, may_hold
 from sybline.state_machine.reads.statistics import GroupStats, QueueStats
 from sybline.state_machine.replies import Reason
@@ -232,7 +232,7 @@ class QueueMetrics:
         near_samples.append((_OTHER_LABELS, sum(near[queue.key] for queue in others)))
         parts.append(render_family(_NEAR_TIMEOUT, [each for each in near_samples if each[1]]))
         parts += [render_family(_BACKLOG, backlogs), render_family(_HELD, held)]
-        unique = [(labels, each) for labels, each in rows if _has_unique_jobs(each)]
+        unique = [(labels, each) for labels, each in rows if each.has_unique_jobs]
         parts += [
             render_family(_DUPLICATES, [(labels, split_duplicates(each.counters)[1]) for labels, each in unique]),
             render_family(_UNIQUE_KEYS, [(labels, each.unique_keys) for labels, each in unique]),
@@ -294,10 +294,6 @@ def _render_budgets(rows: _Rows, others: list[QueueStats]) -> Iterator[str]:
         samples = [(labels, value_of(queue)) for labels, queue in rows]
         samples.append((_OTHER_LABELS, combine([0, *map(value_of, others)])))
         yield render_family(family, [each for each in samples if each[1]])
-
-
-def _has_unique_jobs(queue: QueueStats) -> bool:
-    return queue.options.is_unique or queue.unique_keys > 0 or DUPLICATE in queue.counters.refused
 
 
 def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:

@@ -16,7 +16,7 @@ _sym_db = _symbol_database.Default()
 from sybline.v1 import streams_pb2 as sybline_dot_v1_dot_streams__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asybline/v1/messaging.proto\x12\nsybline.v1\x1a\x18sybline/v1/streams.proto\"\xcc\x01\n\x15PublishMessageRequest\x12\x13\n\x0brouting_key\x18\x01 \x01(\t\x12\x10\n\x08\x65xchange\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\x12$\n\x07headers\x18\x04 \x01(\x0b\x32\x13.sybline.v1.Headers\x12\x10\n\x08\x64\x65lay_ms\x18\x05 \x01(\x04\x12\x15\n\rdeliver_at_ms\x18\x06 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x07 \x01(\x04\x12\x10\n\x08priority\x18\x08 \x01(\r\x12\r\n\x05group\x18\t \x01(\t\"X\n\x16PublishMessageResponse\x12\x16\n\x0eskipped_queues\x18\x01 \x03(\t\x12\x10\n\x08warnings\x18\x02 \x03(\t\x12\x14\n\x0c\x64uplicate_in\x18\x03 \x03(\t\"v\n\x14\x46\x65tchMessagesRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r\x12)\n\x06stream\x18\x03 \x01(\x0b\x32\x19.sybline.v1.StreamOptions\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\t\"\x85\x01\n\x15\x46\x65tchMessagesResponse\x12,\n\x08messages\x18\x01 \x03(\x0b\x32\x1a.sybline.v1.FetchedMessage\x12\x13\n\x06\x63ursor\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x13\n\x06missed\x18\x03 \x01(\x04H\x01\x88\x01\x01\x42\t\n\x07_cursorB\t\n\x07_missed\"\xc1\x02\n\x0e\x46\x65tchedMessage\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12$\n\x07headers\x18\x03 \x01(\x0b\x32\x13.sybline.v1.Headers\x12\x13\n\x0brouting_key\x18\x04 \x01(\t\x12\x10\n\x08\x65xchange\x18\x05 \x01(\t\x12\x10\n\x08priority\x18\x06 \x01(\r\x12\r\n\x05group\x18\x07 \x01(\t\x12\x14\n\x0cpublished_ms\x18\x08 \x01(\x04\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x12\n\ndeliveries\x18\n \x01(\r\x12+\n\x0b\x64\x65\x61\x64_letter\x18\x0b \x01(\x0b\x32\x16.sybline.v1.DeadLetter\x12\x13\n\x06offset\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x06\x63ursor\x18\r \x01(\tH\x01\x88\x01\x01\x42\t\n\x07_offsetB\t\n\x07_cursor2\xba\x01\n\tMessaging\x12W\n\x0ePublishMessage\x12!.sybline.v1.PublishMessageRequest\x1a\".sybline.v1.PublishMessageResponse\x12T\n\rFetchMessages\x12 .sybline.v1.FetchMessagesRequest\x1a!.sybline.v1.FetchMessagesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asybline/v1/messaging.proto\x12\nsybline.v1\x1a\x18sybline/v1/streams.proto\"\xcb\x02\n\x15PublishMessageRequest\x12\x13\n\x0brouting_key\x18\x01 \x01(\t\x12\x10\n\x08\x65xchange\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\x12$\n\x07headers\x18\x04 \x01(\x0b\x32\x13.sybline.v1.Headers\x12\x10\n\x08\x64\x65lay_ms\x18\x05 \x01(\x04\x12\x15\n\rdeliver_at_ms\x18\x06 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x07 \x01(\x04\x12\x10\n\x08priority\x18\x08 \x01(\r\x12\r\n\x05group\x18\t \x01(\t\x12\x12\n\nunique_key\x18\n \x01(\t\x12\x14\n\x0cunique_until\x18\x0b \x01(\t\x12\x1a\n\runique_for_ms\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0cunique_retry\x18\r \x01(\x08\x12\x0f\n\x07replace\x18\x0e \x01(\x08\x42\x10\n\x0e_unique_for_ms\"X\n\x16PublishMessageResponse\x12\x16\n\x0eskipped_queues\x18\x01 \x03(\t\x12\x10\n\x08warnings\x18\x02 \x03(\t\x12\x14\n\x0c\x64uplicate_in\x18\x03 \x03(\t\"v\n\x14\x46\x65tchMessagesRequest\x12\r\n\x05queue\x18\x01 \x01(\t\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r\x12)\n\x06stream\x18\x03 \x01(\x0b\x32\x19.sybline.v1.StreamOptions\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\t\"\x85\x01\n\x15\x46\x65tchMessagesResponse\x12,\n\x08messages\x18\x01 \x03(\x0b\x32\x1a.sybline.v1.FetchedMessage\x12\x13\n\x06\x63ursor\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x13\n\x06missed\x18\x03 \x01(\x04H\x01\x88\x01\x01\x42\t\n\x07_cursorB\t\n\x07_missed\"\xc1\x02\n\x0e\x46\x65tchedMessage\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12$\n\x07headers\x18\x03 \x01(\x0b\x32\x13.sybline.v1.Headers\x12\x13\n\x0brouting_key\x18\x04 \x01(\t\x12\x10\n\x08\x65xchange\x18\x05 \x01(\t\x12\x10\n\x08priority\x18\x06 \x01(\r\x12\r\n\x05group\x18\x07 \x01(\t\x12\x14\n\x0cpublished_ms\x18\x08 \x01(\x04\x12\x10\n\x08\x66\x61ilures\x18\t \x01(\r\x12\x12\n\ndeliveries\x18\n \x01(\r\x12+\n\x0b\x64\x65\x61\x64_letter\x18\x0b \x01(\x0b\x32\x16.sybline.v1.DeadLetter\x12\x13\n\x06offset\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x06\x63ursor\x18\r \x01(\tH\x01\x88\x01\x01\x42\t\n\x07_offsetB\t\n\x07_cursor2\xba\x01\n\tMessaging\x12W\n\x0ePublishMessage\x12!.sybline.v1.PublishMessageRequest\x1a\".sybline.v1.PublishMessageResponse\x12T\n\rFetchMessages\x12 .sybline.v1.FetchMessagesRequest\x1a!.sybline.v1.FetchMessagesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -24,15 +24,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'sybline.v1.messaging_pb2', 
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_PUBLISHMESSAGEREQUEST']._serialized_start=69
-  _globals['_PUBLISHMESSAGEREQUEST']._serialized_end=273
-  _globals['_PUBLISHMESSAGERESPONSE']._serialized_start=275
-  _globals['_PUBLISHMESSAGERESPONSE']._serialized_end=363
-  _globals['_FETCHMESSAGESREQUEST']._serialized_start=365
-  _globals['_FETCHMESSAGESREQUEST']._serialized_end=483
-  _globals['_FETCHMESSAGESRESPONSE']._serialized_start=486
-  _globals['_FETCHMESSAGESRESPONSE']._serialized_end=619
-  _globals['_FETCHEDMESSAGE']._serialized_start=622
-  _globals['_FETCHEDMESSAGE']._serialized_end=943
-  _globals['_MESSAGING']._serialized_start=946
-  _globals['_MESSAGING']._serialized_end=1132
+  _globals['_PUBLISHMESSAGEREQUEST']._serialized_end=400
+  _globals['_PUBLISHMESSAGERESPONSE']._serialized_start=402
+  _globals['_PUBLISHMESSAGERESPONSE']._serialized_end=490
+  _globals['_FETCHMESSAGESREQUEST']._serialized_start=492
+  _globals['_FETCHMESSAGESREQUEST']._serialized_end=610
+  _globals['_FETCHMESSAGESRESPONSE']._serialized_start=613
+  _globals['_FETCHMESSAGESRESPONSE']._serialized_end=746
+  _globals['_FETCHEDMESSAGE']._serialized_start=749
+  _globals['_FETCHEDMESSAGE']._serialized_end=1070
+  _globals['_MESSAGING']._serialized_start=1073
+  _globals['_MESSAGING']._serialized_end=1259
 # @@protoc_insertion_point(module_scope)

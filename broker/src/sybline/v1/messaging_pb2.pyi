@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class PublishMessageRequest(_message.Message):
-    __slots__ = ("routing_key", "exchange", "body", "headers", "delay_ms", "deliver_at_ms", "ttl_ms", "priority", "group")
+    __slots__ = ("routing_key", "exchange", "body", "headers", "delay_ms", "deliver_at_ms", "ttl_ms", "priority", "group", "unique_key", "unique_until", "unique_for_ms", "unique_retry", "replace")
     ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,11 @@ class PublishMessageRequest(_message.Message):
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_KEY_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FOR_MS_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_RETRY_FIELD_NUMBER: _ClassVar[int]
+    REPLACE_FIELD_NUMBER: _ClassVar[int]
     routing_key: str
     exchange: str
     body: bytes
@@ -27,7 +32,12 @@ class PublishMessageRequest(_message.Message):
     ttl_ms: int
     priority: int
     group: str
-    def __init__(self, routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., delay_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ...) -> None: ...
+    unique_key: str
+    unique_until: str
+    unique_for_ms: int
+    unique_retry: bool
+    replace: bool
+    def __init__(self, routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., delay_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., unique_key: _Optional[str] = ..., unique_until: _Optional[str] = ..., unique_for_ms: _Optional[int] = ..., unique_retry: _Optional[bool] = ..., replace: _Optional[bool] = ...) -> None: ...
 
 class PublishMessageResponse(_message.Message):
     __slots__ = ("skipped_queues", "warnings", "duplicate_in")

@@ -864,6 +864,56 @@ class PurgeMatchingResponse(_message.Message):
     kept_encoded: int
     def __init__(self, purged: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ..., kept_encoded: _Optional[int] = ...) -> None: ...
 
+class RunMatchingRequest(_message.Message):
+    __slots__ = ("name", "filter", "cursor", "count", "all")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    ALL_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    filter: MessageFilter
+    cursor: str
+    count: int
+    all: bool
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., count: _Optional[int] = ..., all: _Optional[bool] = ...) -> None: ...
+
+class RunMatchingResponse(_message.Message):
+    __slots__ = ("released", "progress")
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    released: int
+    progress: ScanProgress
+    def __init__(self, released: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
+
+class CancelByKeyRequest(_message.Message):
+    __slots__ = ("name", "unique_key")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_KEY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    unique_key: str
+    def __init__(self, name: _Optional[str] = ..., unique_key: _Optional[str] = ...) -> None: ...
+
+class CancelByKeyResponse(_message.Message):
+    __slots__ = ("cancelled",)
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    cancelled: int
+    def __init__(self, cancelled: _Optional[int] = ...) -> None: ...
+
+class FreeKeyRequest(_message.Message):
+    __slots__ = ("name", "unique_key")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_KEY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    unique_key: str
+    def __init__(self, name: _Optional[str] = ..., unique_key: _Optional[str] = ...) -> None: ...
+
+class FreeKeyResponse(_message.Message):
+    __slots__ = ("was_taken",)
+    WAS_TAKEN_FIELD_NUMBER: _ClassVar[int]
+    was_taken: bool
+    def __init__(self, was_taken: _Optional[bool] = ...) -> None: ...
+
 class RedriveMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "count", "target")
     NAME_FIELD_NUMBER: _ClassVar[int]

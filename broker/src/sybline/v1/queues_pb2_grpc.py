@@ -94,6 +94,18 @@ class QueuesStub:
                 '/sybline.v1.Queues/RedriveMatching',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.FromString)
+        self.RunMatching = channel.unary_unary(
+                '/sybline.v1.Queues/RunMatching',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.FromString)
+        self.CancelByKey = channel.unary_unary(
+                '/sybline.v1.Queues/CancelByKey',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.CancelByKeyRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.CancelByKeyResponse.FromString)
+        self.FreeKey = channel.unary_unary(
+                '/sybline.v1.Queues/FreeKey',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.FromString)
         self.ListGroups = channel.unary_unary(
                 '/sybline.v1.Queues/ListGroups',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
@@ -287,6 +299,29 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RunMatching(self, request, context):
+        """The next three need PurgeQueue on the queue, and state version 8.
+
+        End the delay or the backoff of the matching messages. This is a scan, so it also needs PeekQueue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelByKey(self, request, context):
+        """Delete the messages that take a unique key, except unacked ones. It needs no scan.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FreeKey(self, request, context):
+        """Free a unique key, so that the next publish with it is stored. No message is deleted.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListGroups(self, request, context):
         """List the largest groups of a queue, which needs no scan. Needs PeekQueue on the queue. Members before release 0.7.0
         respond with UNIMPLEMENTED.
@@ -449,6 +484,21 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.RedriveMatching,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.SerializeToString,
+            ),
+            'RunMatching': grpc.unary_unary_rpc_method_handler(
+                    servicer.RunMatching,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.SerializeToString,
+            ),
+            'CancelByKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelByKey,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.CancelByKeyRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.CancelByKeyResponse.SerializeToString,
+            ),
+            'FreeKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.FreeKey,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.SerializeToString,
             ),
             'ListGroups': grpc.unary_unary_rpc_method_handler(
                     servicer.ListGroups,
@@ -1011,6 +1061,84 @@ class Queues:
             '/sybline.v1.Queues/RedriveMatching',
             sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def RunMatching(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/RunMatching',
+            sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def CancelByKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/CancelByKey',
+            sybline_dot_v1_dot_queues__pb2.CancelByKeyRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.CancelByKeyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def FreeKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/FreeKey',
+            sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,5 +1,6 @@
 """The cases of unique jobs that need a hand on the log: resends, clocks, several routing keys, and old definitions."""
 
+import pytest
 from msgspec import structs
 
 from sybline.state_machine import commands as c
@@ -9,7 +10,7 @@ from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues import uniqueness
 from sybline.state_machine.queues.structures import digest_table
 from sybline.state_machine.replies import Done, Enqueued, PartlyEnqueued, Reason
-from tests.support.replicas import Replicas, frame, header_set
+from tests.support.replicas import Replicas, frame, header_set, publish
 
 
 def declare(log: Replicas, name: str, *, size: int = 1_000, key: str = "", **options) -> None:
@@ -135,3 +136,68 @@ def test_argument_that_release_0_6_stored_as_unknown_stays_without_effect() -> N
     stored = b'{"x-max-unacked":1,"x-unique-until":"anything"}'
     definition = QueueDefinition(type="classic", arguments=stored, has_flow_arguments=True)
     assert definition.options_from_arguments == {"max_unacked": 1}
+
+
+def send(log: Replicas, queue: str, messages: int = 1, by: c.Caller | None = None, **rule):
+    headers = header_set({"x-deduplication-header": "k"} | {f"x-unique-{name}": each for name, each in rule.items()})
+    return log.apply(frame(by or log.root, *[(queue, b"job")] * messages, headers=join_headers([(messages, headers)])))
+
+
+@pytest.mark.parametrize(
+    ("options", "rule"),
+    [({"unique_until": "ack"}, {}), ({"unique_for_ms": 60_000}, {}), ({}, {"until": "ack"}), ({}, {"for": 60_000})],
+    ids=str,
+)
+def test_key_holds_behind_delay_queues_and_a_retry_passes(options: dict, rule: dict) -> None:
+    log = Replicas()
+    declare(log, "q", **options)
+    for name, target in (("second", "q"), ("first", "second"), ("other", "q")):
+        declare(log, name, message_ttl_ms=1_000, dead_letter_routing_key=target)
+    send(log, "first", 3, **rule)
+    log.tick(1_000)
+    log.tick(1_000)
+    for name in ("q", "other"):
+        send(log, name, **rule)
+    log.tick(1_000)
+    assert (log.stats("q").ready, log.stats("other").counters.removed) == (1, {"duplicate": 1})
+    send(log, "other", retry=True, **rule)
+    log.tick(1_000)
+    assert log.stats("q").ready == 2
+
+
+def test_failed_message_is_no_duplicate_when_it_expires() -> None:
+    log = Replicas()
+    declare(log, "q", unique_for_ms=60_000, dead_letter_routing_key="wait")
+    declare(log, "wait", message_ttl_ms=1_000, dead_letter_routing_key="q")
+    send(log, "wait")
+    log.give_back(log.root, "wait", log.fetch(log.root, "wait"))
+    send(log, "q")
+    log.discard(log.root, "q", log.fetch(log.root, "q"))
+    log.tick(1_000)
+    assert log.stats("q").ready == 2
+
+
+def test_permission_to_publish_does_not_allow_a_replacement() -> None:
+    log = Replicas()
+    declare(log, "q", unique_until="ack")
+    producer = log.user("shop", "PRODUCER")
+    assert isinstance(send(log, "q", by=producer), Enqueued)
+    [rejection] = send(log, "q", by=producer, replace=True).keys
+    assert (rejection.refused.reason, log.stats("q").counters.published) == (Reason.FORBIDDEN, 1)
+
+
+def test_retry_and_replacement_pass_the_limit_of_keys(monkeypatch) -> None:
+    monkeypatch.setattr("sybline.limits.UNIQUE_KEYS_MAX", 1)
+    log = Replicas()
+    declare(log, "q", unique_until="ack", unique_for_ms=60_000)
+    for rule in ({}, {"retry": True}, {"replace": True}):
+        assert isinstance(send(log, "q", **rule), Enqueued)
+    assert (log.stats("q").ready, log.stats("q").unique_keys) == (1, 1)
+
+
+def test_priorities_count_in_the_backlog_of_a_group_after_the_upgrade() -> None:
+    log = Replicas(version=7)
+    declare(log, "q", max_priority=9, group_max_unacked=3)
+    ids = [publish(log, "q", c.DeliveryOptions(group="acme", priority=each)) for each in (0, 5, 9)]
+    log.apply(c.RaiseVersion(8))
+    assert log.fetch(log.root, "q") == ids[::-1]

@@ -34,7 +34,7 @@ def only_the_options_of_the_first_queue_make_a_message_unique(log):
     log.queue("q", unique_until="ack")
     log.queue("delay", message_ttl_ms=1_000, dead_letter_routing_key="q")
     for name in ("delay", "q"):
-        log.send(name, (b"job",) * 3, headers={"x-deduplication-header": "k", "x-unique-until": "delivery"})
+        log.send(name, (b"job",) * 3, headers={"x-deduplication-header": "k"})
     log.one_tick(2_000)
     assert len(log.ids("q")) == 4
 

@@ -320,7 +320,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),
             "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
             "last_vhost_full_ms_ago": _age_ms(stats.last_vhost_full_ms, now_ms) or None,
-            "unique_keys": stats.unique_keys if stats.options.is_unique else None,
+            "unique_keys": stats.unique_keys if stats.has_unique_jobs else None,
             "max_unique_keys": UNIQUE_KEYS_MAX if stats.options.is_unique else None,
             "error_text_bytes": stats.error_text_bytes or None,
         },
@@ -336,7 +336,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "removed": counters.removed or None,
             "refused": refused or None,
             "trimmed_error_texts": stats.trimmed_error_texts or None,
-            "duplicates": duplicates if duplicates or stats.options.is_unique else None,
+            "duplicates": duplicates if stats.has_unique_jobs else None,
         },
     )
 

@@ -20,16 +20,17 @@ from sybline.service.member import MemberServices
 from sybline.service.message_filter import REASONS, CountedField, MessageFilter, check_header_name, find_counted_fields
 from sybline.service.scans import Match, Scan
 from sybline.service.validation import check_known_fields, check_queue_name, invalid
-from sybline.state_machine.commands import Purge
+from sybline.state_machine.commands import Purge, RunNow
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.scanning import ScannedMessage
-from sybline.state_machine.queues.structures.states import LEASED
+from sybline.state_machine.queues.structures.states import DELAYED, LEASED, SCHEDULED
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 _STATES_BY_NUMBER: Final = {number: state for state, number in STATES.items()}
 _TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error")
+_WAITING_STATES: Final = (STATES[SCHEDULED], STATES[DELAYED])
 _ENCODED: Final = "encoded"
 _GROUPS_SHOWN: Final = 10
 _GROUPS_SHOWN_MAX: Final = 1_000
@@ -132,6 +133,27 @@ class ScanMethods:
         moved, kept = await self._messages.redrive_scanned(call, command, scan, wanted, request.count)
         return pb.RedriveMatchingResponse(moved=moved, kept=kept, progress=_describe_progress(scan)).SerializeToString()
 
+    async def run_matching(self, call: Call, request: pb.RunMatchingRequest) -> bytes:
+        """End the delays of the next matching messages."""
+        wanted = _read_run_filter(request)
+        scan = await self._begin(call, request, request.name, request.cursor)
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        if scan.is_stream:
+            raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, ("run-now",)))
+        released, audited = 0, ScanAudit(wanted.describe())
+        with self._scanner.admit():
+            async for found in scan.batches(wanted):
+                chosen = found[: request.count - released] if request.count else found
+                if chosen:
+                    command = RunNow(call.caller, request.name, to_position_ranges([each.id for each in chosen]))
+                    reply = await self._gate.execute(call, command, audited)
+                    assert isinstance(reply, Moved)
+                    released += reply.count
+                if len(chosen) < len(found):
+                    scan.continue_at(found[len(chosen)])
+                    break
+        return pb.RunMatchingResponse(released=released, progress=_describe_progress(scan)).SerializeToString()
+
     async def list_groups(self, call: Call, request: pb.ListGroupsRequest) -> bytes:
         """Return the largest groups."""
         if request.count > _GROUPS_SHOWN_MAX:
@@ -149,6 +171,18 @@ def _read_purge_filter(request: pb.PurgeMatchingRequest) -> MessageFilter:
     if request.all and request.filter.ByteSize():
         raise invalid("all", "all and filter cannot be used together")
     return MessageFilter() if request.all else _read_filter(request.filter, instead="PurgeQueue")
+
+
+def _read_run_filter(request: pb.RunMatchingRequest) -> MessageFilter:
+    given = request.filter
+    if request.HasField("count") and not request.count:
+        raise invalid("count", "count selects no messages; leave it out to run all that match")
+    if request.all == bool(given.ByteSize()):
+        raise invalid("filter", "give a filter with a condition, or set all, but not both")
+    if given.session or not set(given.states) <= set(_WAITING_STATES):
+        raise invalid("filter", "only scheduled and delayed messages can be run now, but the filter selects others")
+    given.states[:] = list(given.states or _WAITING_STATES)
+    return _read_filter(given)
 
 
 def _why_kept(

@@ -26,6 +26,7 @@ from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.scans import ScanMethods
 from sybline.api.admin.settings import SettingsAdministration
 from sybline.api.admin.streams import StreamAdministration
+from sybline.api.admin.unique_keys import UniqueKeyMethods
 from sybline.api.admin.vhosts import VhostAdministration
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.service.credentials import Credentials
@@ -62,6 +63,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             GroupAdministration(api_context, gate),
             messages,
             ScanMethods(services, messages, streams),
+            UniqueKeyMethods(services),
             streams,
             owned,
         ),

@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.amqp_codec.properties import unique_headers
 from sybline.api.convert import MessageIds
 from sybline.api.delivery_columns import dead_letter_to_proto
 from sybline.api.dispatch import Dispatcher, Method, Service
@@ -124,12 +125,24 @@ class _Messaging:
         return response.SerializeToString()
 
 
+def _with_unique_options(request: pb.PublishMessageRequest) -> streams_pb2.Headers:
+    for_ms = request.unique_for_ms if request.HasField("unique_for_ms") else None
+    added = unique_headers(
+        request.unique_key, request.unique_until, for_ms, is_retry=request.unique_retry, replaces=request.replace
+    )
+    if not added:
+        return request.headers
+    if not request.unique_key:
+        raise invalid("unique_key", "unique_until, unique_for_ms, unique_retry and replace need a unique_key")
+    return streams_pb2.Headers(texts={**request.headers.texts, **added}, data=request.headers.data)
+
+
 def _to_publish_frame(request: pb.PublishMessageRequest, size: int) -> streams_pb2.PublishRequest:
     """Convert a unary publish request to a single-message publish frame, without the body."""
     return streams_pb2.PublishRequest(
         destinations=[streams_pb2.Destination(exchange=request.exchange, routing_key=request.routing_key)],
         sizes=[size],
-        headers=[request.headers],
+        headers=[_with_unique_options(request)],
         delays_ms=[request.delay_ms],
         deliver_at_ms=[request.deliver_at_ms],
         ttls_ms=[request.ttl_ms],

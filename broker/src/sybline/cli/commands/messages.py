@@ -95,7 +95,7 @@ def add_to(commands: Any) -> None:
         "--delay",
         type=_option_parser("delay", _parse_seconds),
         metavar="S",
-        help="seconds, or a duration such as 5m, until the messages are ready; up to 30 days",
+        help="seconds, or a duration such as 5m, until the messages are ready; up to 2 years",
     )
     when.add_argument(
         "--deliver-at",
@@ -133,13 +133,7 @@ def add_to(commands: Any) -> None:
         default="body",
         help="each line has a body, or a JSON object with the routing key, exchange and headers too (default: body)",
     )
-    publish.add_argument(
-        "--unique-key",
-        type=_option_parser("unique_key", str),
-        default="",
-        metavar="KEY",
-        help="a queue with unique jobs drops the message while this key is taken",
-    )
+    _add_unique_flags(publish)
     request = _add_command(commands, "request", "publish a request and print its reply", _REQUEST_EXAMPLES)
     request.add_argument("routing_key", metavar="KEY", help="routing key")
     request.add_argument(
@@ -186,13 +180,35 @@ def _parse_time(text: str) -> datetime:
         raise ValueError("give a time with a time zone, as in 2030-01-31T08:00:00Z") from None
 
 
+def _add_unique_flags(publish: Any) -> None:
+    publish.add_argument(
+        "--unique-key",
+        type=_option_parser("unique_key", str),
+        default="",
+        metavar="KEY",
+        help="drop the message while this key is taken, by the queue's options or by the next flags",
+    )
+    publish.add_argument(
+        "--unique-until", **choice_kwargs(("delivery", "ack", "none")), help="until when the message takes its key"
+    )
+    publish.add_argument(
+        "--unique-for",
+        type=_option_parser("unique_for", _parse_seconds),
+        metavar="S",
+        help="seconds, or a duration such as 5m, for which the message takes its key",
+    )
+    mode = publish.add_mutually_exclusive_group()
+    mode.add_argument("--unique-retry", action="store_true", help="take the key, and never drop the message")
+    mode.add_argument("--replace", action="store_true", help="delete the waiting message with this key")
+
+
 def _option_parser(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
     """Return a parser for a publish option that validates it as the Python client does."""
 
     def parse(text: str) -> object:
         try:
             value = convert(parse_text(text))
-            read_options(cast("PublishKeywords", {name: value}))
+            read_options(cast("PublishKeywords", {"unique_key": "any", name: value}))
         except ValueError as error:
             raise argparse.ArgumentTypeError(f"{text!a} is not allowed: {error}") from error
         return value

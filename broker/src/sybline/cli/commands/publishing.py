@@ -7,6 +7,7 @@ SubmitMessage. Messages with options or an empty body need the streaming RPC and
 import argparse
 import asyncio
 import logging
+import re
 import secrets
 import sys
 from collections.abc import AsyncIterator, Sequence
@@ -16,7 +17,7 @@ from typing import Final
 
 import grpc
 
-from sybline.cli.arguments import print_diagnostics
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.consuming import open_stdout, print_body
 from sybline.cli.member_client import RESTART_S, CallFailed, CommandFailed, SessionRenewer
 from sybline.cli.signals import run_shielded
@@ -38,13 +39,14 @@ async def publish(arguments: argparse.Namespace, access: Access) -> int:
     Raises:
         CommandFailed: a message was rejected, or not confirmed in time. The text says how many were published.
     """
+    options = _read_publish_options(arguments)
     async with connected_broker(access, arguments.timeout) as broker:
         if arguments.create:
             await broker.ensure_queue(arguments.routing_key)
-            if arguments.unique_key:
+            if arguments.unique_key and not (arguments.unique_until or arguments.unique_for or arguments.replace):
                 text = "a queue that --create makes ignores unique keys; give it --unique-until with `queues update`"
                 print_diagnostics([text], kind="note: ")
-        published, duplicates = await _publish_all(broker, arguments)
+        published, duplicates = await _publish_all(broker, arguments, options)
         print(f"published: {published}" + (f", of which duplicates: {duplicates}" if duplicates else ""))
     return 0
 
@@ -83,8 +85,7 @@ async def connected_broker(access: Access, timeout_s: float) -> AsyncIterator["B
         await run_shielded(broker.close())
 
 
-async def _publish_all(broker: "BrokerWithDeadline", arguments: argparse.Namespace) -> tuple[int, int]:
-    """Publish the messages one after the other, stop at the first failure, and count them and their duplicates."""
+def _read_publish_options(arguments: argparse.Namespace) -> PublishKeywords:
     options = PublishKeywords(
         exchange=arguments.exchange,
         delay=arguments.delay,
@@ -93,7 +94,22 @@ async def _publish_all(broker: "BrokerWithDeadline", arguments: argparse.Namespa
         priority=arguments.priority,
         group=arguments.group,
         unique_key=arguments.unique_key,
+        unique_until=arguments.unique_until,
+        unique_for=arguments.unique_for,
+        unique_retry=arguments.unique_retry,
+        replace=arguments.replace,
     )
+    try:
+        read_options(options)
+    except ValueError as error:  # Each flag is valid, so they contradict each other.
+        raise UsageError(re.sub(r"unique_(\w+)", r"--unique-\1", str(error)).replace("replace", "--replace")) from error
+    return options
+
+
+async def _publish_all(
+    broker: "BrokerWithDeadline", arguments: argparse.Namespace, options: PublishKeywords
+) -> tuple[int, int]:
+    """Publish the messages one after the other, stop at the first failure, and count them and their duplicates."""
     is_plain, published, duplicates = read_options(options) is None, 0, 0
     async for body in _read_bodies(arguments.texts):
         try:

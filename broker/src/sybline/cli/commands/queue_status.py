@@ -35,6 +35,8 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
         rows.append(("rejected publishes", f"{rejected:,} for lack of room{last}"))
     if skipped := queue.totals.refused.get(SKIPPED):
         rows.append(("skipped publishes", f"{skipped:,} for lack of room"))
+    removed = queue.totals.removed
+    rows += [(why, f"{removed[why]:,} by their unique key") for why in ("replaced", "cancelled") if why in removed]
     if queue.totals.HasField("duplicates"):
         rows += [
             ("unique keys", f"{counts.unique_keys:,} taken"),

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics
+from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands import purging, queue_messages
+from sybline.cli.commands import purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import change_group, list_exceptions
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
@@ -62,6 +62,7 @@ Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invali
 _NAME: Final = argument("name", metavar="QUEUE")
 _GROUP: Final = argument("--group", metavar="NAME", help="only this group of the queue, which needs no messages yet")
 _KEY: Final = argument("routing_key", metavar="KEY")
+_UNIQUE_KEY: Final = argument("unique_key", metavar="KEY", type=require_utf8, help="the unique key")
 _IDS: Final = repeatable(
     "--id", type=integer_parser(1), help="only the message with this ID, as shown by peek; repeatable"
 )
@@ -313,6 +314,18 @@ QUEUES.command(
     confirm="Delete messages of queue {name}?",
     preview=purging.preview_purge,
 )(purging.purge)
+QUEUES.command(
+    "run-now",
+    "end the delay or the retry backoff of the messages that match a filter",
+    _NAME,
+    argument("--count", type=integer_parser(1), default=0, help="maximum number of messages"),
+    add_filter_flags,
+    _add_count_default,
+    confirm="Run waiting messages of queue {name} now?",
+    preview=waiting_jobs.preview_run_now,
+)(waiting_jobs.run_now)
+QUEUES.command("cancel", "delete the waiting message with a unique key", _NAME, _UNIQUE_KEY)(waiting_jobs.cancel)
+QUEUES.command("free-key", "free a unique key, and keep its messages", _NAME, _UNIQUE_KEY)(waiting_jobs.free_key)
 
 
 async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:

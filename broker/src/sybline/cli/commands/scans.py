@@ -62,7 +62,7 @@ async def scan(
 
     async def step() -> bool:
         name = f"Queues.{method}"
-        if method == "PurgeMatching" and request.count:  # A retry would delete that many more.
+        if method in ("PurgeMatching", "RunMatching") and request.count:  # A retry would change that many more.
             response = await client.call_version_gated(name, request, repeated_for_s=0)
         else:
             response = await client.call_version_gated(name, request, at_most_once=is_change)

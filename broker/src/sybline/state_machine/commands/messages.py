@@ -8,11 +8,14 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
+from sybline.state_machine.metadata.unique_rules import has_own_rule
 from sybline.state_machine.versions import (
     CONSUMER_TIMEOUTS,
     ERROR_TEXTS,
+    FIRST,
     KEYS_FREED_BEFORE_ACKS,
     MOVED_MESSAGES,
+    OWN_UNIQUE_RULES,
     RESUMED_CONSUMERS,
     Stored,
 )
@@ -83,6 +86,9 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
         "delivery_options": 3,
     }
     also_omitted = ("headers", "sizes")
+
+    def min_version_for_values(self) -> int:
+        return OWN_UNIQUE_RULES if any(map(has_own_rule, self.headers.sets)) else FIRST
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]

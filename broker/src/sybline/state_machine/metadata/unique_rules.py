@@ -35,7 +35,7 @@ class UniqueRule(NamedTuple):
 
 def has_unique_keys(sets: Iterable[bytes]) -> bool:
     """Return whether any of these header sets may have a unique key."""
-    return b"".join(sets).find(UNIQUE_KEY_NAME) >= 0
+    return b"\0".join(sets).find(UNIQUE_KEY_NAME) >= 0
 
 
 def read_unique_rule(stored: bytes) -> UniqueRule | None:
@@ -61,7 +61,7 @@ def has_own_rule(stored: bytes) -> bool:
 
 
 def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule:
-    """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, for an invalid one."""
+    """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, if invalid."""
     until, for_ms = _as_text(find(UNIQUE_UNTIL_HEADER)), _as_text(find(UNIQUE_FOR_HEADER))
     if until not in ("", "delivery", "ack", "none"):
         raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: it must be delivery, ack or none")

@@ -10,6 +10,7 @@ from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, Queu
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.group_limits import GroupLimits
 from sybline.state_machine.queues.structures.throttle import Throttle
+from sybline.state_machine.queues.uniqueness import DUPLICATE
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_key
@@ -87,6 +88,11 @@ class QueueStats(Struct, frozen=True):
         return StoredOptions(
             QueueConfig(self.size, self.retry_limit, bool(self.dead_letters), self.max_bytes), self.options
         )
+
+    @property
+    def has_unique_jobs(self) -> bool:
+        """Whether the queue has an option of unique jobs, or messages have brought their own rules."""
+        return self.options.is_unique or self.unique_keys > 0 or DUPLICATE in self.counters.refused
 
 
 class StatisticsReads:

@@ -40,7 +40,6 @@ from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _KEYS_NAMED_MAX = 10
-_FORMER_DELAY_MS_MAX: Final = 30 * 24 * 3_600 * 1000
 SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
 _MARKED_COST: Final = 4
 _COST_BY_OVERFLOW: Final = {"reject": _MARKED_COST, "skip": _MARKED_COST, "drop_oldest": 25}
@@ -245,7 +244,7 @@ def _truncate_at_excessive_delay(state: State, parts: list[SameKeyMessages]) -> 
     batch gets the same rejections (T-2).
     """
     now_ms = state.timer_ms
-    most_ms = limits.DELAY_MS_MAX if state.version >= versions.LONG_DELAYS else _FORMER_DELAY_MS_MAX
+    most_ms = limits.DELAY_MS_MAX if state.version >= versions.LONG_DELAYS else limits.FORMER_DELAY_MS_MAX
     for at, part in enumerate(parts):
         delay_ms = part.due_ms - now_ms
         if delay_ms > most_ms + limits.CLOCK_SKEW_MS_MAX:  # The client's clock may be a little ahead.

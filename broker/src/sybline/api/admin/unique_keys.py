@@ -1,0 +1,43 @@
+"""The methods of sybline.v1.Queues that act on one unique key (F-23)."""
+
+from sybline import limits
+from sybline.service.call import Call
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_known_fields, check_queue_name, invalid
+from sybline.state_machine.commands import CancelByKey, FreeKey
+from sybline.state_machine.metadata.header_values import digest_of_key
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.replies import Moved
+from sybline.v1 import queues_pb2 as pb
+
+
+class UniqueKeyMethods:
+    """The handlers that find messages by the index of unique keys, without a scan."""
+
+    def __init__(self, services: MemberServices) -> None:
+        self._gate = services.gate
+
+    async def cancel_by_key(self, call: Call, request: pb.CancelByKeyRequest) -> bytes:
+        """Delete the waiting messages that take a key."""
+        return pb.CancelByKeyResponse(cancelled=await self._execute(call, request, CancelByKey)).SerializeToString()
+
+    async def free_key(self, call: Call, request: pb.FreeKeyRequest) -> bytes:
+        """Free a key, and keep its messages."""
+        return pb.FreeKeyResponse(was_taken=await self._execute(call, request, FreeKey) > 0).SerializeToString()
+
+    async def _execute(
+        self, call: Call, request: pb.CancelByKeyRequest | pb.FreeKeyRequest, kind: type[CancelByKey | FreeKey]
+    ) -> int:
+        """Repeat a command until it has covered all messages with the key, within the call's deadline."""
+        check_known_fields(request, "request")
+        check_queue_name(request.name, field="name")
+        if not request.unique_key:
+            raise invalid("unique_key", "unique_key must not be empty")
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        command, total = kind(call.caller, request.name, digest_of_key(request.unique_key.encode())), 0
+        while True:
+            reply = await self._gate.execute(call, command)
+            assert isinstance(reply, Moved)
+            total += reply.count
+            if reply.count < limits.KEY_HOLDERS_PER_COMMAND_MAX:
+                return total

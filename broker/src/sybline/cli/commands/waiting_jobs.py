@@ -1,0 +1,58 @@
+"""`sybline queues cancel`, `free-key` and `run-now`."""
+
+from argparse import Namespace
+
+from sybline.cli.commands.filter_flags import list_conditions, read_filter
+from sybline.cli.commands.scans import Counted, count_matches, read_limit, scan
+from sybline.cli.member_client import MemberClient
+from sybline.cli.output import CommandResult
+from sybline.util.text import format_count
+from sybline.v1 import queues_pb2 as pb
+
+
+async def cancel(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Delete the waiting messages with a unique key. The status is 1 if there is none, because the job may run."""
+    request = pb.CancelByKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
+    response = await client.call_version_gated("Queues.CancelByKey", request, repeated_for_s=0)
+    if not response.cancelled:
+        return CommandResult(response, "no waiting message takes this key; its job may have started", status=1)
+    return CommandResult(response, f"{format_count(response.cancelled, 'message')} cancelled")
+
+
+async def free_key(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Free a unique key."""
+    request = pb.FreeKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
+    response = await client.call_version_gated("Queues.FreeKey", request, repeated_for_s=0)
+    return CommandResult(response, "the key is free now" if response.was_taken else "the key was not taken")
+
+
+async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | None:
+    """Return how many delays would end. The command then covers only the messages that were there for this count."""
+    wanted = read_filter(arguments)
+    wanted.states[:] = list(wanted.states) or [pb.MESSAGE_STATE_SCHEDULED, pb.MESSAGE_STATE_DELAYED]
+    counts = await count_matches(client, arguments, arguments.name, wanted, [])
+    arguments.counted = Counted(counts.matched, counts.first_cursor)
+    most = f"; at most {arguments.count:,} become ready" if arguments.count else ""
+    return f"Waiting messages that match: {counts.matched:,}{most}. " if counts.matched else None
+
+
+async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """End the delay or the backoff of the matching messages."""
+    wanted, (most, cursor), released = read_filter(arguments), read_limit(arguments), 0
+    request = pb.RunMatchingRequest(
+        name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor, count=most
+    )
+
+    def take(response: pb.RunMatchingResponse) -> bool:
+        nonlocal released
+        released += response.released
+        if most:
+            request.count -= response.released
+        return released == most
+
+    def describe() -> str:
+        return f"{format_count(released, 'message')} made ready"
+
+    if most != 0:
+        await scan(client, arguments, "RunMatching", request, take, describe)
+    return CommandResult({"released": released}, describe())
