@@ -69,7 +69,8 @@ async def test_run_now_ends_the_delays_and_backoffs_that_match(broker: Broker) -
         await (await receive(consumer)).nack(delay=3_600, error="OSError")
         for conditions, body in (({"unique_key": "b"}, b"b"), ({"error": "OSError"}, b"failed")):
             assert await broker.run_now("q", **conditions) == 1
-            assert (message := await receive(consumer)).body == body
+            message = await receive(consumer)
+            assert message.body == body
             await message.ack()
     with pytest.raises(BrokerError, match="give a filter"):
         await broker.run_now("q")

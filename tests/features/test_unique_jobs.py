@@ -184,15 +184,12 @@ async def test_invalid_rule_is_named_in_the_error(amqp, name: str) -> None:
     assert await publish(channel, "q", headers=headers) == "channel.close"
 
 
-@pytest.mark.slow
 async def test_cluster_that_is_not_upgraded_rejects_a_rule() -> None:
     async with serving_amqp(version=7) as amqp, connect(amqp.api) as broker:
         channel = await confirming(amqp)
         await broker.create_queue("q")
         for options in ({}, {"delay": 1}):
-            with pytest.raises(BrokerError, match="upgrade") as raised:
+            with pytest.raises(BrokerError, match="own rule of uniqueness needs release"):
                 await broker.publish("q", b"rule", unique_key="k", unique_until="ack", **options)
-            print(repr(raised.value))
         await broker.publish("q", b"key", unique_key="k")
         assert await drain(channel, "q") == [b"key"]
-        print(await publish(channel, "q", headers={KEY: "k", "x-unique-retry": True}))

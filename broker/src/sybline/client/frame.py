@@ -7,6 +7,7 @@ from itertools import repeat
 from operator import itemgetter, mul
 from typing import Final, Self, TypeAlias
 
+from sybline.amqp_codec.properties import UNIQUE_RULE_HEADERS
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
 from sybline.client.order import IsOver
@@ -103,6 +104,11 @@ class Frame:
     def has_unawaited_messages(self) -> bool:
         """Return whether the frame has messages whose confirm no caller awaits."""
         return len(self.waiting) < len(self.bodies)
+
+    @property
+    def has_unique_rules(self) -> bool:
+        """Whether a message carries its own rule of uniqueness."""
+        return any(name in UNIQUE_RULE_HEADERS for each in self.headers for name, _ in each.items)
 
     def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:
         """Append a message."""

@@ -227,6 +227,15 @@ class PublishStream:
         self._full = deque(frame for frame in self._full if not frame.needs_release_after_0_2)
         self._notify_progress()
 
+    def _fail_unsupported_rules(self, why: str) -> None:
+        """Fail the sent frames at once, because an upgrade takes longer than the later messages should wait."""
+        text = f"a message's own rule of uniqueness needs release 0.8.0 on all members: {why}"
+        first = self._sent[0]
+        if first.writes > 1 or len(first.bodies) > 1:  # A member may have split the frame, and stored its first part.
+            self._fail_in_flight_frames(_unknown_outcome_error(BrokerError(text, _TOO_OLD)))
+        else:
+            self._fail_in_flight_frames(PublishError(text, _TOO_OLD, retryable=True))
+
     def _drop_in_flight_frames(self) -> None:
         self._sent.clear()
         self._reset_producer()  # members may have some of the messages under these numbers
@@ -304,6 +313,8 @@ class PublishStream:
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
+            elif read_reason(error) == _TOO_OLD and self._sent and self._sent[0].has_unique_rules:
+                self._fail_unsupported_rules(error.details() or "")
             elif (
                 self._sent
                 and self._sent[0].needs_release_after_0_2

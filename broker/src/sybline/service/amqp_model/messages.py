@@ -19,6 +19,7 @@ from sybline.amqp_codec.properties import (
     DELIVERY_COUNT_HEADER,
     GROUP_HEADER,
     ORIGIN_HEADER,
+    UNIQUE_RULE_HEADERS,
     join_properties,
     split_properties,
 )
@@ -35,7 +36,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import delay_ms
 from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_header_set, list_cc_keys
-from sybline.state_machine.metadata.unique_rules import RULE_HEADERS, parse_rule
+from sybline.state_machine.metadata.unique_rules import parse_rule
 from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, Route
@@ -95,7 +96,7 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
     """Return the delay, the TTL, the priority and the group of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_misspelled_delay_header()
-    if not headers.keys().isdisjoint(RULE_HEADERS):
+    if not headers.keys().isdisjoint(UNIQUE_RULE_HEADERS):
         try:
             parse_rule(headers.get)
         except ValueError as error:

@@ -12,7 +12,6 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key, header_finder
 
-RULE_HEADERS: Final = frozenset((UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER))
 _PREFIX: Final = b"x-unique-"
 _FLAGS: Final = {"": False, "false": False, "0": False, "true": True, "1": True}
 _DIGITS_MAX: Final = 20
