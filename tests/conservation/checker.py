@@ -40,6 +40,7 @@ class Checker:
         self._world = World(Topology(), {})
         self._held: dict[str, dict[int, Copy]] = {}
         self._limits: dict[str, Limits] = {}
+        self._stored_ms: dict[tuple[str, str], int] = {}  # When each queue last got a message with each unique key.
         self._now_ms = 0
         self._used_ms: dict[str, int] = {}
         self._had_consumer: set[str] = set()
@@ -62,7 +63,7 @@ class Checker:
         for change in step.changes:
             topology = change(topology)
         after = World(topology, step.queues)
-        rules = Rules(step, before, after, self._held)
+        rules = Rules(step, before, after, self._held, self._stored_ms)
         try:
             rules.ended = {queue: self._why_deleted(step, queue) for queue in before.queues if queue not in step.queues}
             self._check_messages(step, rules)
@@ -72,7 +73,7 @@ class Checker:
             for queue, limits in self._limits.items():
                 limits.check_groups(step, queue, self._held[queue])
             if step.is_idle:
-                self._check_parked(Rules(step, after, after, self._held), has_lanes=step.has_lanes)
+                self._check_parked(Rules(step, after, after, self._held, self._stored_ms), has_lanes=step.has_lanes)
         except Finding as finding:
             raise Finding(finding.kind, f"{finding.text}; in {step.name} at {step.now_ms}") from None
 
@@ -129,12 +130,12 @@ class Checker:
         for message in step.published:
             for queue in sorted(message.duplicate_in):
                 new = [each for made in copies.values() for each in made if each.queue == queue]
-                earlier = [*self._held[queue].values(), *new]
-                self._limits[queue].check_duplicate(message, rules.options(queue), earlier, step.now_ms)
+                if not rules.may_be_duplicate(message, queue, new):
+                    raise Finding(LOST, f"{message} was dropped although its key was free: {rules.options(queue)}")
                 self._totals["duplicates"] += 1
             copies[message.id] = rules.publish(message)
             for copy in copies[message.id]:
-                self._limits[copy.queue].note_stored(message, step.now_ms)
+                self._stored_ms[copy.queue, message.unique_key] = step.now_ms
             if message.is_unroutable and copies[message.id]:
                 raise Finding(LOST, f"{message} has a binding to {copies[message.id][0].queue}")
             for queue in sorted(message.skipped_by):
@@ -157,6 +158,10 @@ class Checker:
     def _record(self, step: Step, changed: Sequence[str], outcomes: Sequence[Copy | Exit]) -> None:
         explained = {(each.queue, each.id): each for each in outcomes if isinstance(each, Copy)}
         self._totals.update(f"{each.counter} {each.reason}".strip() for each in outcomes if isinstance(each, Exit))
+        arrivals = [
+            one for each in outcomes if isinstance(each, Exit) and each.reason == "expired" for one in each.arrivals
+        ]
+        self._stored_ms |= {(each.queue, each.message.unique_key): step.now_ms for each in arrivals}
         for queue in changed:
             old = self._held.pop(queue, {})
             if queue in step.queues:
@@ -220,6 +225,9 @@ def _tally(explanation: Explanation) -> "Counter[tuple[str, ...]]":
 
 def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
     """Return a copy as it is after the step."""
+    if copy.state == "scheduled" and (copy.queue, copy.id) in step.run_now:
+        message = copy.message._replace(ready_ms=step.now_ms)
+        copy = copy._replace(message=message, expires_ms=expiry_ms(message, step.queues[copy.queue].options))
     if listed.state == "scheduled":  # The queue's TTL may have changed.
         copy = copy._replace(expires_ms=expiry_ms(copy.message, step.queues[copy.queue].options))
     elif copy.state == "scheduled":
@@ -229,7 +237,7 @@ def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
     leases = step.delivered.get((copy.queue, copy.id))
     if leases:
         consumer, lease_ms = leases[-1]
-        has_key = copy.has_key and step.queues[copy.queue].options.unique_until == "ack"
+        has_key = copy.has_key and (copy.message.unique_until or step.queues[copy.queue].options.unique_until) == "ack"
         copy = copy._replace(deliveries=copy.deliveries + len(leases), has_key=has_key)
         copy = copy._replace(attempts=copy.attempts + len(leases), lease=(consumer, step.uptime_ms + lease_ms))
     elif copy.state == "leased" and copy.lease[0] in step.closed and step.uptime_ms < copy.lease[1]:

@@ -1,34 +1,21 @@
-"""When a queue may drop a duplicate (unique-jobs.md), and when it may or must hold back a group (flow-control.md)."""
+"""When a queue may or must hold back a group (flow-control.md)."""
 
-import math
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from tests.conservation.options import Options
 from tests.conservation.rules import Copy
-from tests.conservation.steps import LOST, STUCK, UNEXPECTED, Finding, Published, Step
+from tests.conservation.steps import STUCK, UNEXPECTED, Finding, Step
 
 _TOKEN_LATE_MS = 20  # reference/group-limits.md
 
 
 class Limits:
-    """The unique keys and the groups of one queue."""
+    """The groups of one queue."""
 
     def __init__(self) -> None:
-        self._stored_ms: dict[str, int] = {}
         self._exceptions: dict[str, dict[str, Any]] = defaultdict(dict)
         self._blocked_ms: dict[tuple[str, float], int] = {}  # Since when, by group and time between its tokens.
-
-    def note_stored(self, message: Published, now_ms: int) -> None:
-        self._stored_ms[message.unique_key] = now_ms
-
-    def check_duplicate(self, message: Published, options: Options, copies: list[Copy], now_ms: int) -> None:
-        key = message.unique_key
-        is_held = any(each.message.unique_key == key and each.has_key and each.state != "parked" for each in copies)
-        is_recent = options.unique_for_ms and now_ms < self._stored_ms.get(key, -math.inf) + options.unique_for_ms
-        if not key or not (is_recent or (is_held and options.unique_until)):
-            raise Finding(LOST, f"{message} was dropped although its key was free: {options}")
 
     def check_groups(self, step: Step, queue: str, copies: Mapping[int, Copy]) -> None:
         """Check the copies after a step."""

@@ -11,7 +11,7 @@ from typing import Any
 from sybline import limits
 from sybline.state_machine import commands, replies, versions
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.header_values import read_cc_keys, read_values
+from sybline.state_machine.metadata.header_values import digest_of_key, read_cc_keys, read_values
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.reads.statistics import QueueStats
@@ -25,6 +25,7 @@ from tests.conservation.steps import (
     DEAD_LETTERED,
     REDRIVEN,
     REMOVED,
+    UNIQUE_KEYS,
     Listed,
     Listing,
     Place,
@@ -76,6 +77,7 @@ class Observer:
             elif not isinstance(its_reply, replies.Rejected):
                 _read_consumer(step, each, its_reply)
                 _read_administrator(step, each, its_reply)
+                _read_job_change(step, each)
         self.checker.check(step)
         return step
 
@@ -164,6 +166,7 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
         reasons = {each.reason for each in applying} - {Reason.SKIPPED, Reason.DUPLICATE}
         if reasons.issubset(_UNROUTABLE):
             at_ms = machine.log_time_converter.wall_to_timer(marks.deliver_at_ms) if marks.deliver_at_ms else 0
+            headers = read_values(_headers_of(command, number)).headers
             yield Published(
                 first + number,
                 *command.destination(key_number),
@@ -173,7 +176,10 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
                 marks.priority,
                 cc=tuple(read_cc_keys(_headers_of(command, number))),
                 group=marks.group,
-                unique_key=read_values(_headers_of(command, number)).headers.get("x-deduplication-header", ""),
+                unique_key=headers.get("x-deduplication-header", ""),
+                unique_until=headers.get("x-unique-until", ""),
+                is_retry="x-unique-retry" in headers,
+                replaces="x-unique-replace" in headers,
                 duplicate_in=duplicate_in,
                 is_unroutable=bool(reasons),
                 skipped_by=frozenset(each.subject for each in applying if each.reason is Reason.SKIPPED),
@@ -217,6 +223,13 @@ def _read_consumer(step: Step, command: object, reply: Any) -> None:
         case commands.Subscribe():
             step.used.add(command.queue)
             step.subscribed.add(command.queue)
+
+
+def _read_job_change(step: Step, command: object) -> None:
+    if isinstance(command, commands.CancelByKey):
+        step.cancelled |= {(command.queue, key) for key in UNIQUE_KEYS if digest_of_key(key.encode()) == command.digest}
+    elif isinstance(command, commands.RunNow):
+        step.run_now |= {(command.queue, each) for each in _ids(command.positions)}
 
 
 def _read_administrator(step: Step, command: object, reply: Any) -> None:

@@ -115,9 +115,17 @@ def _left_unasked(deaths: Deaths) -> Iterator[str]:
 class Rules:
     """What one step allows."""
 
-    def __init__(self, step: Step, before: World, after: World, held: Mapping[str, Mapping[int, Copy]]) -> None:
+    def __init__(
+        self,
+        step: Step,
+        before: World,
+        after: World,
+        held: Mapping[str, Mapping[int, Copy]],
+        stored_ms: Mapping[tuple[str, str], int],
+    ) -> None:
         """`held` has the copies before the step by queue and id, in the order of each queue."""
         self._step, self._before, self._after, self._held = step, before, after, held
+        self._stored_ms = stored_ms  # By queue and unique key.
         self._largest = max((each.size for each in step.published), default=0)
         self._survivors: dict[str, dict[int, int]] = {}
         self._crowded: dict[str, bool] = {}
@@ -155,6 +163,7 @@ class Rules:
                 yield Exit(queue, REDRIVEN, arrivals=(self._move(copy, target, copy.message.key, None),))
         if queue in self.ended and not self._is_owed(copy):
             yield Exit(queue, REMOVED, "queue_deleted")
+        yield from self._exits_by_key(copy)
         if self._may_merge(copy):
             yield Exit(queue, MERGED)
         for reason in copy.causes or self.causes(copy):
@@ -216,6 +225,7 @@ class Rules:
         worlds = [world for world in (self._before, self._after) if copy.queue in world.queues]
         for way in dict.fromkeys(filter(None, (self._dead_letter_in(world, copy, reason) for world in worlds))):
             yield way
+            yield from self._without_duplicates(copy, way)
             missable = [each for each in way.arrivals if self._may_miss(each.queue)]
             for size in range(1, min(len(missable), len(way.arrivals) - 1) + 1):
                 for missed in combinations(missable, size):
@@ -241,6 +251,44 @@ class Rules:
         arrivals = tuple(self._move(copy, each, key, deaths)._replace(has_cc=has_cc) for each in sorted(targets))
         return Exit(copy.queue, DEAD_LETTERED, reason, arrivals)
 
+    # --- unique keys (reference/unique-jobs.md) ---
+    def may_be_duplicate(self, message: Published, queue: str, new: list[Copy]) -> bool:
+        """Return whether a queue may drop a message. `new` may have entered it earlier in this step."""
+        options, key = self.options(queue), message.unique_key
+        held = [each for each in self._held.get(queue, {}).values() if each.has_key and each.state != "parked"]
+        holders = [each.message for each in held + new if each.message.unique_key == key]
+        is_held = any(options.unique_until or each.unique_until or each.replaces for each in holders)
+        is_new = any(each.message.unique_key == key for each in new)
+        since_ms = self._step.now_ms - self._stored_ms.get((queue, key), -math.inf)
+        is_recent = options.unique_for_ms and (is_new or since_ms < options.unique_for_ms)
+        is_unique = message.unique_until or options.unique_until or options.unique_for_ms
+        return bool(message.may_be_duplicate and is_unique and (is_held or is_recent))
+
+    def _without_duplicates(self, copy: Copy, way: Exit) -> Iterator[Exit]:
+        """A message that has only expired so far is a publish to its targets."""
+        is_new = not copy.deliveries and all(each[1] == "expired" for each in copy.deaths or ())
+        if not (is_new and way.reason == "expired" and copy.message.may_be_duplicate):
+            return
+        after = {(name, each.id, each.deaths) for name, one in self._after.queues.items() for each in one.messages}
+        others = [each for held in self._held.values() for each in held.values() if each is not copy]
+        moving = [each for each in others if (each.queue, each.id, each.deaths) not in after]
+        dropping = [each for each in way.arrivals if self.may_be_duplicate(copy.message, each.queue, moving)]
+        for size in range(1, len(dropping) + 1):
+            for dropped in combinations(dropping, size):
+                rest = tuple(each for each in way.arrivals if each not in dropped)
+                yield way._replace(arrivals=rest) if rest else Exit(copy.queue, REMOVED, "duplicate")
+
+    def _exits_by_key(self, copy: Copy) -> Iterator[Exit]:
+        """A waiting message is cancelled, or replaced by a later one that its queue has stored."""
+        key = copy.message.unique_key
+        if not (key and copy.has_key) or copy.state in ("leased", "parked"):
+            return
+        if (copy.queue, key) in self._step.cancelled:
+            yield Exit(copy.queue, REMOVED, "cancelled")
+        later = [m for m in self._step.published if m.replaces and m.unique_key == key and m.id > copy.message.id]
+        if any(each.queue == copy.queue for message in later for each in self.publish(message)):
+            yield Exit(copy.queue, REMOVED, "replaced")
+
     # --- full queues (overflow.md) ---
     def was_full(self, queue: str) -> bool:
         """Return whether a queue can have lacked room at some moment of the step."""
@@ -259,6 +307,9 @@ class Rules:
         for copy in self._held.get(queue, {}).values():
             if copy.id not in left and (copy.state in ("leased", "parked") or copy.expires_ms <= step.now_ms):
                 ids.add(copy.id)
+        keys = {each.unique_key for each in step.published if each.replaces}
+        ids |= {each.id for each in step.published if each.unique_key in keys}
+        ids |= {each.id for each in self._held.get(queue, {}).values() if each.message.unique_key in keys}
         options = listing.options
         return messages + len(ids) >= options.max_messages or size + (len(ids) + 1) * largest > options.max_bytes
 

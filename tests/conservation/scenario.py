@@ -8,6 +8,7 @@ from typing import Any
 
 from tests.conservation.options import BY_NAME
 from tests.conservation.routing import Binding, Exchange
+from tests.conservation.steps import UNIQUE_KEYS
 
 NATIVE_QUEUES = ("a", "b", "c")
 AMQP_QUEUES = ("m", "n")
@@ -133,9 +134,11 @@ class Scenario:
         """Return the headers CC and BCC of a message."""
         return self._some({name: self._rng.sample(KEYS, 1) for name in ("CC", "BCC")})
 
-    def draw_unique_key(self) -> dict[str, str]:
-        """Return the header of a unique key, or none."""
-        return self._some({"x-deduplication-header": self._rng.choice("uvw")})
+    def draw_unique_key(self, *, with_rule: bool = True) -> dict[str, str]:
+        """Return the headers of a unique key, or none."""
+        key = self._some({"x-deduplication-header": self._rng.choice(UNIQUE_KEYS)})
+        rules = ({}, {}, {}, {"x-unique-until": "ack"}, {"x-unique-retry": "true"}, {"x-unique-replace": "true"})
+        return key | self._rng.choice(rules) if key and with_rule else key
 
     def draw_marks(self) -> dict[str, Any]:
         """Return the options of a message."""

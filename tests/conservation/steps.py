@@ -11,6 +11,7 @@ from tests.conservation.routing import Topology
 Place = tuple[str, int]  # A queue and a message id.
 Deaths = tuple[tuple[str, str, int], ...]  # `dead_letter.deaths`: queue, reason and count, the latest first.
 Tally = Counter[tuple[str, str]]  # Messages that left a queue, by counter and reason.
+UNIQUE_KEYS = "uvw"
 MERGED = "merged"  # No counter has it, because the queue has the message all the same.
 REMOVED, DEAD_LETTERED, REDRIVEN, ACKED = "removed", "dead-lettered", "redriven", "acked"
 LOST, UNEXPECTED, STUCK, MISCOUNTED = "lost", "unexpected", "stuck", "miscounted"
@@ -40,6 +41,13 @@ class Published(NamedTuple):
     group: str = ""
     unique_key: str = ""
     duplicate_in: frozenset[str] = frozenset()
+    unique_until: str = ""  # Its own rule.
+    is_retry: bool = False
+    replaces: bool = False
+
+    @property
+    def may_be_duplicate(self) -> bool:
+        return bool(self.unique_key) and not (self.is_retry or self.replaces)
 
 
 class Listed(NamedTuple):
@@ -95,6 +103,8 @@ class Step:
     subscribed: set[str] = field(default_factory=set)
     deleted: set[str] = field(default_factory=set)
     exceptions: dict[str, Any] = field(default_factory=dict)  # By queue: groups with their changed limits.
+    cancelled: set[tuple[str, str]] = field(default_factory=set)  # Queues with unique keys.
+    run_now: set[Place] = field(default_factory=set)
     purge: Purge | None = None
     redrive: Redrive | None = None
     changes: list[Callable[[Topology], Topology]] = field(default_factory=list)

@@ -85,6 +85,8 @@ class Flow:
         if own.paused or group in self.token_waits_ms:
             return []
         free = max(0, own.max_unacked - sum(each.has_slot for each in members))
+        if own.max_unacked > 1:
+            members.sort(key=self.level, reverse=True)
         return [each for each in members if not each.has_slot][: min(free, _burst(own)) if own.rate_limit else free]
 
     def place(self, group: str) -> None:

@@ -1,9 +1,22 @@
 """One message of the model, and its states."""
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 SCHEDULED, READY, LEASED, DELAYED, PARKED = "scheduled", "ready", "leased", "delayed", "parked"
 BLOCKED = "blocked"  # A ready message is listed so while it waits for its group.
+
+
+class Rule(NamedTuple):
+    """A message's own rule of uniqueness (F-22). None follows the queue."""
+
+    until: str | None = None
+    for_ms: int | None = None
+    is_retry: bool = False
+    replaces: bool = False
+
+
+NO_RULE = Rule()
 
 
 @dataclass(eq=False)
@@ -18,6 +31,8 @@ class Message:
     group: str = ""
     own_ttl_ms: int = 0
     unique_key: str = ""
+    rule: Rule = NO_RULE
+    is_unchecked: bool = False  # If it expires, it counts as a publish to its next queue (F-22).
     deaths: tuple[tuple[str, str, int], ...] = ()  # The queue, reason and count, latest first.
     state: str = READY
     expires_ms: int | None = None

@@ -123,7 +123,8 @@ class Messages:
             queue.deliver(message)
             message.holder, message.avoids_until_ms = consumer, 0
             message.leased_ms, message.deadline_ms = self.now_ms, deadline_ms
-            message.takes_key &= queue.options.unique_until == "ack"
+            message.takes_key &= queue.until(message) == "ack"
+            message.is_unchecked = False
             leased.append(message)
         if leased:
             queue.lease_checks_ms[consumer] = min(queue.lease_checks_ms.get(consumer, deadline_ms), deadline_ms)
@@ -296,8 +297,8 @@ class Messages:
         if not routed:
             may_drop = routed is not None and queue.options.drop_unroutable_dead_letters and queue.has_target
             return [] if may_drop else None
-        since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, letter.deaths)]
-        targets = [target for target in routed if target.name not in since_rejection or target is queue.own_dlq]
+        targets = [target for target in routed if not _is_cycle(letter, target) or target is queue.own_dlq]
+        targets = [target for target in targets if not self._is_duplicate(letter, target)]
         takers = [target for target in targets if target is queue or self._takes(target, letter)]
         may_miss = bool(takers) and all(each in takers or each.options.skips_dead_letters_when_full for each in targets)
         if targets and not may_miss:
@@ -309,6 +310,9 @@ class Messages:
         if message.lane is None and any(target.name in each.awaited for each in aside for target in takers):
             raise UnspecifiedError("which of its full queues an earlier dead letter has reserved")
         return takers
+
+    def _is_duplicate(self, letter: Message, target: Queue) -> bool:
+        return letter.is_unchecked and not _is_cycle(letter, target) and target.is_duplicate(letter, self.timer_ms)
 
     def _move(self, queue: Queue, message: Message, reason: str) -> bool:
         """Dead-letter a message to all queues of its route or to none, and return whether it has left."""
@@ -325,8 +329,13 @@ class Messages:
         if takers is None:
             return False
         letter.key, letter.is_key_known, letter.was_routed = queue.letter_key(message) or "", True, True
+        dropping = [target for target in routed if self._is_duplicate(letter, target)]
+        for target in dropping:
+            target.duplicates += 1
         if takers:
             queue.leave(message)
+        elif dropping:
+            self.remove(queue, message, "duplicate")
         else:
             self.remove(queue, message, "cycle" if routed else "unroutable")
         for target in takers:
@@ -349,7 +358,10 @@ class Messages:
             if target in self._overflowing:
                 raise UnspecifiedError("whether a message has left its queue before its dead letter arrives")
             moved.id = None  # D-10
-        moved.takes_key = bool(moved.unique_key and target.options.unique_until)
+        moved.takes_key = bool(moved.unique_key and target.until(moved)) and not target.is_dlq
+        if moved.is_unchecked:
+            target.take_time(moved, self.timer_ms)
+            moved.is_unchecked = target.options.routes_dead_letters
         self.store(target, [moved])
 
 
@@ -357,10 +369,14 @@ def moved_copy(message: Message) -> Message:
     """Return a message as it enters another queue, without its history."""
     key = message.published_key
     moved = Message(message.body, message.body, message.size, key, message.priority, message.group)
-    return replace(moved, unique_key=message.unique_key, is_key_known=False, published_key=key)
+    return replace(moved, unique_key=message.unique_key, rule=message.rule, is_key_known=False, published_key=key)
+
+
+def _is_cycle(letter: Message, target: Queue) -> bool:
+    return any(each[0] == target.name for each in takewhile(lambda each: each[1] not in _REJECTIONS, letter.deaths))
 
 
 def _letter(queue: Queue, message: Message, reason: str) -> Message:
     count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
     deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
-    return replace(moved_copy(message), deaths=deaths)
+    return replace(moved_copy(message), deaths=deaths, is_unchecked=message.is_unchecked and reason == "expired")

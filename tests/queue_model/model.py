@@ -14,10 +14,21 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, uniform_size_runs
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, QueueFeatures
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.replies import Reason
 from tests.conservation.routing import Binding, Exchange
-from tests.queue_model.message import DELAYED, LEASED, PARKED, READY, Message, UnspecifiedError
+from tests.queue_model.message import (
+    DELAYED,
+    LEASED,
+    NO_RULE,
+    PARKED,
+    READY,
+    SCHEDULED,
+    Message,
+    Rule,
+    UnspecifiedError,
+)
 from tests.queue_model.messages import Messages, moved_copy
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
@@ -31,7 +42,24 @@ Settled = dict[int, set[Reason | None]]  # The results that each id may get; Non
 Outcome = Reason | None | int | list[Message] | KeyRejections | Settled
 Runs = list[tuple[int, list[Message]]]  # With their key numbers.
 
-UNIQUE_KEYS = {header_set({"x-deduplication-header": key} if key else {}): key for key in ("", *"uvwxyz")}
+RULES = (  # The headers of a message, and what they mean.
+    ({}, NO_RULE),
+    ({"x-unique-until": "ack"}, Rule("ack")),
+    ({"x-unique-until": "delivery", "x-unique-for": 0}, Rule("delivery", 0)),
+    ({"x-unique-until": "none"}, Rule("")),
+    ({"x-unique-for": 300}, Rule(for_ms=300)),
+    ({"x-unique-for": "2000"}, Rule(for_ms=2_000)),
+    ({"x-unique-retry": True, "x-unique-until": "ack"}, Rule("ack", is_retry=True)),
+    ({"x-unique-retry": "true", "x-unique-replace": True}, Rule(is_retry=True)),
+    ({"x-unique-replace": True}, Rule(replaces=True)),
+    ({"x-unique-replace": True, "x-unique-until": "ack"}, Rule("ack", replaces=True)),
+)
+DIGESTS = {digest_of_key(key.encode()): key for key in "uvwxyz"}
+UNIQUE_KEYS = {
+    header_set({"x-deduplication-header": key, **headers}): (key, rule)
+    for key in DIGESTS.values()
+    for headers, rule in RULES
+}
 _CHECKS = (Reason.FORBIDDEN, Reason.KEY_NOT_FOUND, Reason.QUEUE_FULL)  # In the order of P-1.
 
 
@@ -53,6 +81,9 @@ class Model(Messages):
             c.ConfigureQueue: self._configure,
             c.ChangeQueue: lambda q, _: self._change(q, structs.replace(q.options, **dict(command.changes))),
             c.ChangeGroups: self._change_group,
+            c.CancelByKey: self._cancel,
+            c.FreeKey: self._free_key,
+            c.RunNow: self._run_now,
             c.Purge: self._purge,
             c.Redrive: self._redrive,
             c.Subscribe: self.subscriptions.subscribe,
@@ -85,7 +116,10 @@ class Model(Messages):
             queue.free_expired_keys(self.timer_ms)
 
     def _set_clock(self, command: c.SetClock) -> None:
+        before_ms = self.timer_ms
         self.offsets_ms.append(command.offset_ms)
+        if any(self.timer_ms < each <= before_ms for q in self.queues.values() for each in q.taken_until_ms.values()):
+            raise UnspecifiedError("whether a key whose time has passed is taken again when the clock steps back")
         self.pass_time(0)
 
     def _find_keys(self, command: c.RouteDeadLetters) -> None:
@@ -106,8 +140,9 @@ class Model(Messages):
     def _publish(self, command: c.Enqueue) -> Outcome:
         runs = self._runs(command)
         permitted = [number for number, _ in runs if self._check_key(command, number) is None]
-        is_read = any(each.options.is_unique for n in permitted for each in self.route(*command.destination(n)))
-        if is_read and any(message.unique_key for _, run in runs for message in run):
+        queues = [each for number in permitted for each in self.route(*command.destination(number))]
+        keyed = [message for _, run in runs for message in run if message.unique_key]
+        if any(q.options.is_unique or q.options.routes_dead_letters or q.is_unique(m) for q in queues for m in keyed):
             return self._publish_one_by_one(command, runs)
         rejections: KeyRejections = set()
         accepted: dict[Queue, list[Message]] = {queue: [] for queue in self.queues.values()}
@@ -133,13 +168,14 @@ class Model(Messages):
             if any(each[0] == number and not each[2] for each in rejections):
                 continue
             queues, place = self.route(*command.destination(number)), _place(runs, number, message)
-            takers = [queue for queue in queues if not queue.is_duplicate(message.unique_key)]
-            dropping = [queue.options for queue in takers if queue.options.overflow == "drop_oldest" and at]
+            takers = [queue for queue in queues if not queue.is_duplicate(message, self.timer_ms)]
+            dropping = [queue for queue in takers if queue.options.overflow == "drop_oldest" and at]
             is_repeat = (number, message.unique_key) == (messages[at - 1][0], messages[at - 1][1].unique_key)
-            if is_repeat and message.unique_key and any(each.unique_until for each in dropping):
+            if is_repeat and message.unique_key and any(each.until(message) for each in dropping):
                 raise UnspecifiedError("unlike F-19, adjacent messages may count as duplicates of a dropped one")
-            if reason := self._admit(command, number, {queue: [] for queue in takers}, [message])[0]:
-                if reason is Reason.QUEUE_FULL and any(each.routes_dead_letters for each in dropping):
+            needing_room = {queue: [] for queue in takers if not queue.fits_instead(message)}
+            if reason := self._admit(command, number, needing_room, [message])[0]:
+                if reason is Reason.QUEUE_FULL and any(each.options.routes_dead_letters for each in dropping):
                     raise UnspecifiedError("for how many messages at once the dead-letter route is checked")
                 rejections.add((number, reason, "", place))
                 continue
@@ -160,8 +196,8 @@ class Model(Messages):
             key = command.routing_keys[run.key_number]
             runs.append((run.key_number, []))
             for at, size in islice(sizes, run.count):
-                id_, unique_key = self.position + at, UNIQUE_KEYS.get(next(headers.header_runs(at, 1))[1], "")
-                message = Message(id_, id_, size, key, marks.priority, marks.group, marks.ttl_ms, unique_key)
+                id_, unique = self.position + at, UNIQUE_KEYS.get(next(headers.header_runs(at, 1))[1], ())
+                message = Message(id_, id_, size, key, marks.priority, marks.group, marks.ttl_ms, *unique)
                 runs[-1][1].append(replace(message, due_ms=due_ms, published_key=key))
         return runs
 
@@ -188,6 +224,8 @@ class Model(Messages):
             return reason, 0
         latest_ms = self.timer_ms + limits.DELAY_MS_MAX + limits.CLOCK_SKEW_MS_MAX
         in_time = next((at for at, each in enumerate(messages) if each.due_ms > latest_ms), len(messages))
+        if in_time and messages[0].rule.replaces and command.caller.user in self._roles:  # No such role may purge.
+            return Reason.FORBIDDEN, 0
         if fit(in_time):
             return Reason.DELAY_TOO_LONG if in_time < len(messages) else None, in_time
         return Reason.QUEUE_FULL, next(count for count in range(in_time) if not fit(count + 1))
@@ -205,7 +243,7 @@ class Model(Messages):
                         break
                     if not message.size and queue.max_bytes and queue.is_above_limits():
                         raise UnspecifiedError("whether an empty body fits above the byte limit")
-                    if queue.has_room([message.size]):
+                    if queue.has_room([message.size]) or queue.fits_instead(message):
                         self.store(queue, [queue.copy_published(message, self.timer_ms)])
                     else:
                         rejections.add((*skip, _place(runs, number, message)))
@@ -347,6 +385,32 @@ class Model(Messages):
             self.watch(queue)
         self.room_made(queue)
         return len(purged)
+
+    def _cancel(self, queue: Queue, command: c.CancelByKey) -> int:
+        if waiting := queue.waiting_with(key := DIGESTS[command.digest]):
+            queue.delete_waiting(key, "cancelled")
+            self.room_made(queue)
+        return len(waiting)
+
+    def _free_key(self, queue: Queue, command: c.FreeKey) -> int:
+        if not queue.is_taken(key := DIGESTS[command.digest], self.timer_ms):
+            return 0
+        holders = queue.holders(key)
+        for message in holders:
+            message.takes_key = False
+        queue.end_time(key)
+        return max(1, len(holders))
+
+    def _run_now(self, queue: Queue, command: c.RunNow) -> int:
+        chosen = [m for each in _ids(command.positions) for m in queue.in_state(SCHEDULED, DELAYED) if m.id == each]
+        for message in chosen:
+            message.due_ms = 0
+            if message.state == DELAYED:
+                self.requeue(queue, message)
+            else:
+                queue.messages.remove(message)
+                queue.enter(message, self.timer_ms)
+        return len(chosen)
 
     def _redrive(self, queue: Queue, command: c.Redrive) -> Reason | int:
         """Move dead letters to their source or a named queue, with their priorities and groups (D-7)."""

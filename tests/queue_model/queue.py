@@ -26,6 +26,7 @@ class Queue(Flow):
     own_dlq: "Queue | None" = None
     declared: tuple[int, int, bool] = (0, 0, False)  # The limits that a redeclaration repeats (Q-3).
     published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
+    taken_until_ms: dict[str, int] = field(default_factory=dict)  # Of those whose messages had their own time.
     duplicates: int = 0
     settled_ms: dict[tuple[bytes, type, int | None], int] = field(default_factory=dict)  # For retries (G-4).
     lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.
@@ -115,16 +116,62 @@ class Queue(Flow):
         since_ms = timer_ms - self.options.unique_for_ms
         self.published_ms = {key: at_ms for key, at_ms in self.published_ms.items() if at_ms > since_ms}
 
-    def is_duplicate(self, key: str) -> bool:
-        is_in_queue = any(each.takes_key and each.unique_key == key for each in self.messages)
-        return key in self.published_ms or (is_in_queue and bool(self.options.unique_until))
+    def until(self, message: Message) -> str:
+        return self.options.unique_until if message.rule.until is None else message.rule.until
+
+    def is_unique(self, message: Message) -> bool:
+        for_ms = self.options.unique_for_ms if message.rule.for_ms is None else message.rule.for_ms
+        return bool(message.unique_key and (for_ms or message.rule.replaces or self.until(message)))
+
+    def holders(self, key: str) -> list[Message]:
+        return [each for each in self.messages if each.takes_key and each.unique_key == key]
+
+    def waiting_with(self, key: str) -> list[Message]:
+        return [each for each in reversed(self.holders(key)) if each.state != LEASED]
+
+    def is_taken(self, key: str, timer_ms: int) -> bool:
+        is_timed = key in self.published_ms or self.taken_until_ms.get(key, 0) > timer_ms
+        return is_timed or any(map(self.until, self.holders(key)))
+
+    def is_duplicate(self, message: Message, timer_ms: int) -> bool:
+        may_drop = self.is_unique(message) and not (message.rule.is_retry or message.rule.replaces)
+        return may_drop and self.is_taken(message.unique_key, timer_ms)
+
+    def fits_instead(self, message: Message) -> bool:
+        """Return whether a replacement fits in place of the messages that it deletes (F-23)."""
+        if not (message.rule.replaces and (waiting := self.waiting_with(message.unique_key))):
+            return False
+        used = sum(m.size for m in self.messages if m.state != LEASED or not self.options.limits_exclude_unacked)
+        return not self.max_bytes or message.size <= sum(m.size for m in waiting) + max(0, self.max_bytes - used)
+
+    def end_time(self, key: str) -> None:
+        self.published_ms.pop(key, None)
+        self.taken_until_ms.pop(key, None)
+
+    def take_time(self, message: Message, timer_ms: int) -> None:
+        if message.rule.for_ms:
+            self.taken_until_ms[message.unique_key] = timer_ms + message.rule.for_ms
+        elif message.rule.for_ms is None and self.options.unique_for_ms:
+            self.published_ms[message.unique_key] = timer_ms
+
+    def delete_waiting(self, key: str, reason: str) -> None:
+        for message in self.waiting_with(key):
+            self.leave(message)
+            self.removed[reason] += 1
+        self.end_time(key)
 
     def copy_published(self, message: Message, timer_ms: int) -> Message:
-        """Return this queue's copy of a new message, which takes its unique key (F-19)."""
-        if message.unique_key and self.options.unique_for_ms:
-            self.published_ms[message.unique_key] = timer_ms
-        key = message.unique_key if self.options.unique_until else ""
-        return replace(message, unique_key=key, takes_key=bool(key))
+        """Return this queue's copy of a new message, which takes its unique key (F-19, F-22, F-23)."""
+        copy, rule, carries = replace(message), message.rule, self.options.routes_dead_letters
+        if not message.unique_key:
+            return copy
+        if rule.replaces:
+            self.delete_waiting(message.unique_key, "replaced")
+            copy.rule = rule if self.until(copy) else rule._replace(until="delivery")
+        if not rule.is_retry:
+            self.take_time(message, timer_ms)
+        copy.takes_key, copy.is_unchecked = bool(self.until(copy)), carries and not (rule.is_retry or rule.replaces)
+        return copy if copy.takes_key or carries else replace(copy, unique_key="")
 
     def droppable(self) -> list[Message]:
         """Return the ready messages in the order of overflow, including blocked ones (F-7)."""

@@ -15,8 +15,8 @@ from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.replies import Done
 from tests.queue_model.comparison import Comparison
-from tests.queue_model.message import Message
-from tests.queue_model.model import UNIQUE_KEYS
+from tests.queue_model.message import NO_RULE, Message
+from tests.queue_model.model import DIGESTS, UNIQUE_KEYS
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
 from tests.support.delivery_options import changed_features, random_features, random_marks
@@ -113,7 +113,7 @@ class Sequence:
         if not self.is_plain:
             weights |= {self.configure: 1, self.renew: 1}
         if self.focus in (FLOW, ALL):
-            weights |= {self.change_flow: 3}
+            weights |= {self.change_flow: 3, self.change_job: 2}
         if self.has_routes:
             weights |= {self.change_routes: 2, self.requeue_into_a_full_queue: 1, self.take_over: 1, self.set_clock: 1}
         return weights
@@ -226,6 +226,15 @@ class Sequence:
             self._apply(c.Redrive(self.root, rng.choice(QUEUES), 1))
         else:
             self._apply(c.Purge(self.root, name, rng.random() < 0.5, ids))
+
+    def change_job(self, rng: Random) -> None:
+        name = self._queue(rng)
+        messages = self.model.queues[name].messages if name in self.model.queues else []
+        if rng.random() < 0.4:
+            self._apply(c.RunNow(self.root, name, ranges_of(m.id for m in messages if m.id and rng.random() < 0.6)))
+            return
+        for digest in rng.sample(list(DIGESTS), 2):
+            self._apply(rng.choice((c.CancelByKey, c.FreeKey))(self.root, name, digest))
 
     # --- publishing ---
     def publish(self, rng: Random) -> None:
@@ -377,5 +386,7 @@ class Sequence:
 def _with_unique_keys(rng: Random, command: c.Enqueue) -> c.Enqueue:
     if not isinstance(command, c.EnqueueFrame):
         return command
-    sets = rng.choices(rng.sample(list(UNIQUE_KEYS), 4), k=sum(run.count for run in command.runs))
+    has_rules = rng.random() < 0.6
+    possible = [each for each, (_, rule) in UNIQUE_KEYS.items() if has_rules or rule == NO_RULE]
+    sets = rng.choices([b"", *rng.sample(possible, 4)], k=sum(run.count for run in command.runs))
     return replace(command, headers=join_headers((1, each) for each in sets))

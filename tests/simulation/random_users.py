@@ -15,11 +15,13 @@ from sybline.state_machine.declared.arguments import queue_options
 from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Reply
 from tests.conservation.observer import Observer
 from tests.conservation.routing import Binding
 from tests.conservation.scenario import ALL_QUEUES, AMQP_QUEUES, ARGUMENTS, EXCHANGES, QUEUES, SIZES, Scenario
+from tests.conservation.steps import UNIQUE_KEYS
 from tests.simulation.features import PROCESS, Subscriber
 from tests.simulation.streams import Member
 from tests.support.replicas import header_set
@@ -119,7 +121,8 @@ class RandomUsers:
         bodies = memoryview(bytes(sum(run.count * run.size_bytes for run in runs)))
         marked = tuple(DeliveryOptions(**each) for each in marks) if any(marks) else ()
         copies = scenario.draw_copies() if version >= versions.COPIES_TRAVEL_TOGETHER else {}
-        drawn = [scenario.draw_unique_key() | (copies if run.key_number else {}) for run in runs]
+        has_rules = version >= versions.OWN_UNIQUE_RULES
+        drawn = [scenario.draw_unique_key(with_rule=has_rules) | (copies if run.key_number else {}) for run in runs]
         headers = join_headers((run.count, header_set(drawn[n]) if drawn[n] else b"") for n, run in enumerate(runs))
         return EnqueueFrame(
             self._caller, keys, tuple(runs), bodies, headers=headers, exchanges=exchanges, delivery_options=marked
@@ -144,6 +147,7 @@ class RandomUsers:
             (8, partial(self._redrive, machine, existing)),
             (2, lambda: commands.Purge(caller, queue, rng.random() < 0.3, self._some_messages(machine, queue))),
             (4 if self.scenario.has_limits else 0, partial(self._change_group, queue)),
+            (4 if self.scenario.has_limits else 0, partial(self._change_job, machine, queue)),
             (5, self._bind_another),
             (4, lambda: self._unbind(rng.choice(self._bindings))),
             (1, lambda: commands.DeleteQueue(caller, queue, if_empty=rng.random() < 0.3)),
@@ -182,6 +186,13 @@ class RandomUsers:
         expected = stats.size, stats.retry_limit, stats.max_bytes, stats.options
         features = QueueFeatures(**options.non_limit_options())
         return commands.ConfigureQueue(self._caller, queue, features=features, expected=expected, **options.to_stored())
+
+    def _change_job(self, machine: StateMachine, queue: str) -> AnyCommand | None:
+        if machine.version < versions.CHANGED_JOBS:
+            return None
+        if self._rng.random() < 0.5:
+            return commands.RunNow(self._caller, queue, self._some_messages(machine, queue))
+        return commands.CancelByKey(self._caller, queue, digest_of_key(self._rng.choice(UNIQUE_KEYS).encode()))
 
     def _change_group(self, queue: str) -> AnyCommand:
         change = self._rng.choice((("paused", True), ("paused", False), ("max_unacked", 2), ("rate_limit", 2)))
