@@ -260,6 +260,8 @@ BENCH.backup-history = tests.bench.backup_history
 BENCH.backups = tests.bench.frequent_backups
 ## what a member needs to join and to catch up, beside a plain copy; GB=size of the backlog (default 1)
 BENCH.catch-up = tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
+## replace and cancel among a million jobs, and what a million replacements leave behind; parts: changes replacements
+BENCH.changed-jobs = tests.bench --only $(or $(PARTS),changes replacements)
 ## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
 BENCH.commits = tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
 ## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n

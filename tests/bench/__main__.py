@@ -22,6 +22,7 @@ import uvloop
 
 from tests.bench.backlogs import backlog_large, backlog_small
 from tests.bench.backup import backup
+from tests.bench.changed_jobs import changes, replacements
 from tests.bench.checkpoints import checkpoints
 from tests.bench.costs import costs
 from tests.bench.delays import delays
@@ -42,12 +43,14 @@ LONG_SECTIONS = {
     "backlog-small": backlog_small,
     "backlog-large": backlog_large,
     "backup": backup,
+    "changes": changes,
     "checkpoints": checkpoints,
     "delays": delays,
     "finding": finding,
     "install": install,
     "logins": logins,
     "pauses": pauses,
+    "replacements": replacements,
     "soak": soak,
 }
 

@@ -18,6 +18,7 @@ from sybline.v1 import queues_pb2
 from tests.conservation.options import BY_NAME
 from tests.conservation.routing import Binding
 from tests.conservation.scenario import ALL_QUEUES, AMQP_QUEUES, EXCHANGES, NATIVE_QUEUES, QUEUES, SIZES, Scenario
+from tests.conservation.steps import UNIQUE_KEYS
 from tests.support.checker import OK, History, Publish
 
 UNIT_MS = 150
@@ -128,6 +129,8 @@ class RandomLoad:
             (3, partial(broker.update_queue, queue, **scenario.draw_target())),
             (8, partial(broker._call, "Queues.RedriveMessages", redrive, None)),
             (2, partial(broker.purge, rng.choice(ALL_QUEUES))),
+            (4, partial(broker.cancel, rng.choice(QUEUES), unique_key=rng.choice(UNIQUE_KEYS))),
+            (2, partial(broker.run_now, rng.choice(QUEUES), states=["scheduled", "delayed"])),
             (8, partial(self._bind, scenario.draw_binding())),
             (4, partial(self._unbind, rng.choice(self._bindings))),
             (2, partial(broker.delete_queue, rng.choice(ALL_QUEUES))),

@@ -169,6 +169,17 @@ def test_dropping_a_message_whose_unique_key_is_free_is_detected() -> None:
         script.do(other, instead=first)
 
 
+def test_replacing_a_message_with_another_key_is_detected() -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs")
+    sets = (header_set({"x-deduplication-header": key, "x-unique-replace": True}) for key in "uv")
+    first, other = (frame(CALLER, ("jobs", b""), headers=join_headers([(1, each)])) for each in sets)
+    script.do(first)
+    script.do(first)
+    with pytest.raises(Finding, match=LOST):
+        script.do(other, instead=first)
+
+
 @pytest.mark.parametrize(("is_paused", "kind"), [(False, STUCK), (True, UNEXPECTED)])
 def test_group_that_is_held_or_served_against_its_limits_is_detected(is_paused: bool, kind: str) -> None:
     script = Script(versions.KNOWN)

@@ -17,6 +17,16 @@ async def test_only_the_last_replacement_runs_and_at_its_own_time(broker: Broker
     assert (await broker.queue_info("q")).scheduled == 0
 
 
+async def test_burst_of_replacements_is_split_into_entries_within_the_budget(amqp, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "REPLACEMENT_RUNS", 2_000)
+    channel, headers = await confirming(amqp, "q"), {"x-deduplication-header": "amqp", "x-unique-replace": True}
+    bodies = [b"x" * size for size in range(1, 50)]
+    await publish(channel, "q", *bodies, headers=headers)
+    async with connect(amqp.api) as broker:
+        await broker.publish_many("q", bodies, unique_key="grpc", replace=True)
+    assert await drain(channel, "q") == [bodies[-1]] * 2
+
+
 async def test_update_is_stored_while_its_predecessor_runs(broker: Broker) -> None:
     await broker.create_queue("q", unique_until="ack", unique_for_ms="1h")
     await broker.publish("q", b"old", unique_key="k")

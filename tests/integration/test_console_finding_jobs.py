@@ -144,3 +144,26 @@ async def test_dead_letters_page_filters_and_sorts_and_counts_every_reason(page:
     await expect(page.locator("td.reasons")).to_have_text(["1,001 expired, 1 rejected by a consumer"])
     await page.get_by_role("link", name="1 rejected").click()
     await expect(page.get_by_text("All that match: 1.")).to_be_visible()
+
+
+async def test_waiting_jobs_are_replaced_cancelled_and_run_now(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("q")
+        for key in "abc":
+            await broker.publish("q", b"old", delay="1d", unique_key=key, unique_until="ack")
+        await log_in(page)
+        await move_to(page, "/queues?name=q")
+        for change, said, fields in (
+            ("cancel", "1 message cancelled.", {"key": "a"}),
+            ("free", "The key is free now.", {"key": "b"}),
+            ("replace", "The new message is stored.", {"key": "c", "body": "newer", "delay": "600"}),
+        ):
+            await page.get_by_role("button", name="Edit a job").click()
+            await page.locator("dialog [name=change]").select_option(change)
+            await fill(page, "Apply", said, **fields)
+        await page.get_by_label("Search messages").fill("newer")
+        await page.keyboard.press("Enter")
+        await page.get_by_role("button", name="Run matching now").click()
+        await fill(page, "Run now", "1 message made ready.")
+        info = await broker.queue_info("q")
+    assert (info.ready, info.scheduled) == (1, 1)

@@ -20,7 +20,7 @@ async def python_worker(scene, queue, verdict):
 
     async def act(step):
         if step == "publish":
-            await publisher.send(queue, NEXT, HEADERS, group=TENANT)
+            await publisher.send(queue, NEXT, HEADERS | scene.headers, group=TENANT)
         elif step == "settle":
             confirmations.append(getattr(job, verdict)())
         else:
@@ -44,7 +44,7 @@ async def amqp_worker(scene, queue, verdict):
 
     async def act(step):
         if step == "publish":
-            channel.publish(queue, NEXT, headers=HEADERS | {"x-sybline-group": TENANT})
+            channel.publish(queue, NEXT, headers=HEADERS | scene.headers | {"x-sybline-group": TENANT})
         elif step == "wait":
             reply = await channel.ask("tx.commit" if queue == "tx" else "confirm.select")
             return reply.name == "channel.close"

@@ -7,6 +7,7 @@ import grpc
 import pytest
 from kombu import Producer, Queue
 
+from sybline import BrokerError
 from sybline.celery import countdowns
 from sybline.queue_options import FIELDS
 from sybline.service import scans
@@ -84,6 +85,7 @@ UNAFFECTED_BY_EARLY_DELIVERY = (
     "expires",
     "retention",
     "tenant",
+    "headers",
 )
 
 
@@ -154,3 +156,19 @@ async def test_redrive_drops_nothing_and_each_job_runs_once_more(scene):
             if await scene.bodies("failed"):
                 await scene.call("RedriveMessages", "failed")
         assert await scene.bodies() == await scene.bodies("failed") == []
+
+
+async def test_waiting_job_is_replaced_run_now_and_cancelled_and_no_other_is_touched(scene):
+    await scene.create(jobs=JOBS[:2])
+    await scene.set_pause(True)
+    for body in (b"first", b"final"):  # The first fills a queue that has a limit.
+        assert await scene.broker.publish("q", body, group=TENANT, delay="730d", unique_key="k", replace=True) is None
+    if scene.is_stream:
+        for change in (scene.broker.run_now, scene.broker.cancel):
+            with pytest.raises(BrokerError, match="stream"):
+                await change("q", unique_key="k")
+        return
+    assert await scene.broker.run_now("q", unique_key="k") == 1
+    assert (await scene.bodies(), (await scene.broker.queue_info("q")).scheduled) == ([*JOBS[:2], b"final"], 0)
+    assert await scene.broker.cancel("q", unique_key="k") == 1
+    assert (await scene.bodies(), await scene.bodies("failed")) == (JOBS[:2], [])

@@ -66,6 +66,7 @@ REPORTED = (
     "redriven",
     *(f"dead-lettered {reason}" for reason in _DEATHS),
     *(f"removed {reason}" for reason in (*_DEATHS, "unroutable", "cycle", "purged", "queue_deleted")),
+    *(f"removed {reason}" for reason in ("replaced", "cancelled", "duplicate")),
 )
 Work = tuple[str, int, float | None]  # configuration, seed, seconds
 

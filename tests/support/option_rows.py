@@ -6,6 +6,7 @@ from tests.support.python_client import connect
 
 TENANT = "acme"
 JOBS = [b"job 1", b"job 2", b"job 3"]  # They fill each queue that has a limit.
+_NO_OPTIONS = ("paused", "tenant", "headers")  # A queue is not created with these.
 _DLX = {"dead_letter_exchange": "dlx"}
 _BACKOFF = {"retry_delay_ms": "5s"}
 _DROP_HEAD = {"overflow": "drop_oldest", "max_messages": 3}
@@ -50,6 +51,7 @@ _SINGLE_ROWS = OPTION_ROWS | {
     "plain": {},
     "skip": {"overflow": "skip", "max_messages": 3},
     "unique_until_delivery": {"unique_until": "delivery"},
+    "own_rule": {"headers": {"x-unique-until": "ack"}},
     "paused_tenant": {"tenant": {"paused": True}},
     "tenant_rate": {"tenant": {"rate_limit": 1000}},
 }
@@ -75,12 +77,13 @@ class Scene:
     def __init__(self, amqp, admin, row):
         self.amqp, self.api, self._admin, self.row = amqp, amqp.api, admin, row
         self.broker = connect(amqp.api)
+        self.headers = row.get("headers", {})  # Of each job.
         self.is_stream = any(name in row for name in RETENTION_OPTIONS)
         self.has_own_pause = "paused" in row or "paused" in row.get("tenant", ())
 
     async def create(self, queue="q", jobs=JOBS, channel=None, **changes):
         """Create a queue with jobs. If it is exclusive, it belongs to the connection of `channel`."""
-        options = {name: value for name, value in (self.row | changes).items() if name not in ("paused", "tenant")}
+        options = {name: value for name, value in (self.row | changes).items() if name not in _NO_OPTIONS}
         if channel is not None and "exclusive" in options:
             await channel.call("queue.declare", queue=queue, exclusive=True)
             await self.call("BindQueue", queue, routing_key=queue)
@@ -89,7 +92,7 @@ class Scene:
         if "tenant" in self.row and not self.has_own_pause:
             await self.broker.update_group(queue, TENANT, **self.row["tenant"])
         for body in jobs:
-            assert await self.broker.publish(queue, body, group=TENANT, unique_key=body.decode()) is None
+            assert await self.broker.publish(queue, body, self.headers, group=TENANT, unique_key=body.decode()) is None
 
     async def set_pause(self, paused, queue="q"):
         if "paused" in self.row:

@@ -30,6 +30,7 @@ from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueRun
 from sybline.state_machine.metadata.header_values import has_cc_keys
+from sybline.state_machine.metadata.unique_rules import REPLACE_NAME
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 
@@ -90,8 +91,8 @@ class _Batch:
                 key, exchange = target.destination
                 may_matter = stored and (has_header_routes or has_cc_keys(stored))
                 destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
-                number = None
-            if not budget.spend(destination, 1) and taken:
+                number, runs = None, limits.REPLACEMENT_RUNS if stored.find(REPLACE_NAME) >= 0 else 1
+            if not budget.spend(destination, runs) and taken:
                 break
             if number is None or len(message.body) != size or message.delivery_options is not options:
                 number = numbers.setdefault(destination, len(numbers))

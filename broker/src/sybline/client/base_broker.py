@@ -462,6 +462,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
 
     async def run_now(
         self,
+        /,
         queue: str,
         *,
         headers: Mapping[str, str] | None = None,

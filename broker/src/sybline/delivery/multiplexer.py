@@ -35,6 +35,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME
+from sybline.state_machine.metadata.unique_rules import has_replacements
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.memory_room import MemoryRoom
@@ -111,8 +112,8 @@ class Multiplexer:
                 weight, size = weight + _EXCHANGE_WEIGHT, size + len(exchange)
             for stored in (sets := command.headers.sets):
                 size += len(stored)
-            if len(sets) > 1 and UNIQUE_KEY_NAME in sets[-1]:
-                weight += len(sets)
+            if sets and sets[-1].find(UNIQUE_KEY_NAME) >= 0:
+                weight += _weigh_unique_keys(command)
             if command.exchanges:
                 on_outcome = partial(self.traffic.count, command, on_outcome)
             if sets and machine.may_route_by_headers(vhost, sets):
@@ -268,3 +269,9 @@ def reply_or_raise(outcome: Outcome) -> AnyReply:
     if isinstance(outcome, SyblineError):
         raise outcome.with_traceback(None)  # All callers of a batch share it.
     return outcome
+
+
+def _weigh_unique_keys(command: EnqueueFrame) -> int:
+    if has_replacements(command.headers.sets):
+        return limits.REPLACEMENT_RUNS * sum([run.count for run in command.runs])
+    return len(command.headers.sets) - 1

@@ -1,4 +1,4 @@
-// The dialogs that delete or redrive many messages. Each says first how many, and then stops at that number.
+// The dialogs that delete, redrive or run many messages. Each says first how many, and then stops at that number.
 import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { count, messages } from "./dom.js";
@@ -7,6 +7,7 @@ import { callWhenFree, Counts, filterFlags, scan, withTotal } from "./scan.js";
 
 const HELD = ["ready", "leased", "waiting", "delayed", "scheduled", "retained"];
 const REDRIVABLE = ["MESSAGE_STATE_READY", "MESSAGE_STATE_BLOCKED"];
+const WAITING = ["MESSAGE_STATE_SCHEDULED", "MESSAGE_STATE_DELAYED"];
 
 /** Return the complete counts, or null if `say(progress)` has returned false. */
 async function countMatches(name, filter, by, say) {
@@ -134,4 +135,29 @@ export async function redriveMatching({ name, filter, origin, say, done }) {
   if (!total) throw new Error("None of the matching messages is a dead letter.");
   const describeRest = async (progress) => describeOthers(lettersOf(await recount(progress)));
   redriveDialog({ queue: name, origin, total, done, filter, cursor: counts.progress.first_cursor, describeRest });
+}
+
+/** Count the matching messages that wait for a delay or a backoff, and offer to end it. */
+export async function runMatching({ name, filter: searched, say, done }) {
+  const filter = { ...searched, states: WAITING.filter((state) => searched.states?.includes(state) ?? true) };
+  if (!filter.states.length) throw new Error("Only scheduled and delayed messages can be run now.");
+  const counts = await countMatches(name, filter, "state", say);
+  if (!counts?.matched) return;
+  const request = { name, filter, count: counts.matched, cursor: counts.progress.first_cursor },
+    released = () => counts.matched - request.count;
+  ask({
+    title: `Run the matching messages of ${name} now`,
+    text: `Waiting for a delay or a retry: ${messages(counts.matched)}. Pauses and rate limits still apply.`,
+    action: "Run now",
+    shown: () => command("queues run-now", name, ...filterFlags(filter)),
+    async run(_, progress) {
+      function take(response) {
+        request.count -= Number(response.released);
+        return progress(`${count(released())} made ready …`) && request.count > 0;
+      }
+      await withTotal(scan("RunMatching", request, take), released, "made ready");
+      return `${messages(released())} made ready.`;
+    },
+    done,
+  });
 }

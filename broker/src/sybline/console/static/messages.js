@@ -3,7 +3,7 @@ import { call, can } from "./api.js";
 import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count, h, pairs, put, setText, table } from "./dom.js";
-import { deleteMatching, redriveMatching } from "./matching.js";
+import { deleteMatching, redriveMatching, runMatching } from "./matching.js";
 import { PLACES } from "./readers.js";
 import { explain } from "./redrive.js";
 import { labelOf, parseFilter, pathOfSearch, scan, SYNTAX } from "./scan.js";
@@ -174,15 +174,17 @@ export function messageTable(name, onChange) {
     return made;
   }
   const redriveAll = actOnAll("Redrive matching", redriveMatching),
+    runAll = actOnAll("Run matching now", runMatching),
     deleteAll = actOnAll("Delete matching", deleteMatching, "danger");
 
   function showActions() {
     const hasMatches = Boolean(request?.filter && shown && source && !source.isStream);
     redriveAll.hidden = !(hasMatches && source.hasDeadLetters && can("RedriveQueue", name));
     deleteAll.hidden = !(hasMatches && can("PurgeQueue", name));
+    runAll.hidden = deleteAll.hidden || !source.hasDelays;
   }
 
-  /** Say what kind of queue this is: {isStream, hasDeadLetters, origin}. For `origin`, see `redriveDialog`. */
+  /** Say what kind of queue this is: {isStream, hasDeadLetters, hasDelays, origin}. For `origin`, see `redriveDialog`. */
   function describeSource(given) {
     source = given;
     showActions();
@@ -272,6 +274,7 @@ export function messageTable(name, onChange) {
         h("label.search", box, h("kbd", "/")),
         h("button", { type: "submit" }, "Search"),
         redriveAll,
+        runAll,
         deleteAll,
       ),
     list,

@@ -82,6 +82,8 @@ function features({ counts, totals, options, effective_options: effective, defin
     ["Dropped", lost("overflow"), "to make room, since the queue was created"],
     ["Skipped", ifAny(totals.refused.skipped), "for lack of room, since the queue was created"],
     ["Unique keys", ifAny(counts.unique_keys), "taken now"],
+    ["Replaced", lost("replaced"), "by a newer message with their unique key, since the queue was created"],
+    ["Cancelled", lost("cancelled"), "by their unique key, since the queue was created"],
     ["Duplicates", ifAny(totals.duplicates), "dropped because their unique key was taken, since the queue was created"],
     ["Trimmed errors", ifAny(totals.trimmed_error_texts), "texts that were shortened or dropped for lack of memory"],
     ...(effective ? [] : describePolicy(options)), // With a policy, they have a table of their own.
@@ -122,6 +124,7 @@ export function queuePage(main, name) {
 
   const trim = button("Trim now", act.trim, "danger");
   const pause = button("Pause", act.pause),
+    changeJob = button("Edit a job", act.changeJob),
     resume = button("Resume", act.resume, "primary");
 
   function refresh() {
@@ -145,6 +148,7 @@ export function queuePage(main, name) {
       can("CreateQueue", name) && button("Options", act.options),
       isOrdinary && can("AddRoutingKey", name) && can("DeleteRoutingKey", name) && button("Routing keys", act.keys),
       can("ManageQueueAccess") && button("Access", act.access),
+      can("PurgeQueue", name) && changeJob,
       !queue.stream && can("PurgeQueue", name) && button("Purge", act.purge, "danger"),
       queue.stream && can("PurgeQueue", name) && trim,
       !origin && can("DeleteQueue", name) && button("Delete", act.remove, "danger"),
@@ -192,7 +196,9 @@ export function queuePage(main, name) {
       trim.hidden = !queue.stream?.pending_deletion;
       pause.hidden = queue.flow?.held_by === "paused";
       resume.hidden = !pause.hidden;
-      waiting.describeSource({ isStream: Boolean(queue.stream), hasDeadLetters: !redrive.hidden, origin });
+      changeJob.hidden = !Number(queue.counts.unique_keys);
+      const hasDelays = Number(queue.counts.scheduled ?? 0) + Number(queue.counts.delayed ?? 0) > 0;
+      waiting.describeSource({ isStream: Boolean(queue.stream), hasDeadLetters: !redrive.hidden, hasDelays, origin });
       if (isFirst) drawActions();
       if (isFirst) largest.begin(queue);
       if (named && !readers) showAsStream();

@@ -13,6 +13,7 @@ from sybline.amqp_codec.properties import (
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key, header_finder
 
 _PREFIX: Final = b"x-unique-"
+REPLACE_NAME: Final = UNIQUE_REPLACE_HEADER.encode()
 _FLAGS: Final = {"": False, "false": False, "0": False, "true": True, "1": True}
 _DIGITS_MAX: Final = 20
 
@@ -35,6 +36,11 @@ class UniqueRule(NamedTuple):
 def has_unique_keys(sets: Iterable[bytes]) -> bool:
     """Return whether any of these header sets may have a unique key."""
     return b"\0".join(sets).find(UNIQUE_KEY_NAME) >= 0
+
+
+def has_replacements(sets: Iterable[bytes]) -> bool:
+    """Return whether any of these header sets may ask for a replacement."""
+    return b"\0".join(sets).find(REPLACE_NAME) >= 0
 
 
 def read_unique_rule(stored: bytes) -> UniqueRule | None:

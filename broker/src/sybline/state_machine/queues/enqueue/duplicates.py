@@ -132,7 +132,7 @@ class DuplicateFilter:
         rule = self._rules[stored]
         if rule is None or rule.may_be_dropped:
             return 1
-        return messages if rule.replaces else 1 + messages // _ROWS_PER_RUN
+        return messages * limits.REPLACEMENT_RUNS if rule.replaces else 1 + messages // _ROWS_PER_RUN
 
     def count_runs(self, parts: Sequence[SameKeyMessages]) -> int:
         """Return about how many runs the queues get if every unique key ends one."""
