@@ -13,10 +13,10 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help help-all sync run test test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help help-all sync run test test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-jobs shop test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 # The groups of `make help-all`, as patterns of targets. Every other target that has a description is among "More tests".
-HELP_START := run|test|test-all|check|fmt|bench|docs|clean
+HELP_START := run|shop|test|test-all|check|fmt|bench|docs|clean
 HELP_CODE := sync|lock|proto|manifest|pictures|rule-logs
 HELP_KUBERNETES := e2e[^ ]*
 HELP_RELEASE := image|operator-image|release|release-sign|workflows
@@ -67,6 +67,9 @@ sync: $(STAMP)  ## install everything into .venv, from the hashed lock
 
 run: $(RUNS)  ## three members on loopback: shows a failover, then serves until Ctrl-C
 	@exec $(BIN)/sybline dev --members 3 --data-dir dev_data --demo --restart
+
+shop: sync  ## a Django shop with a broker, Celery workers and traffic, to look at in the console
+	@exec $(BIN)/python examples/django-shop/run.py
 
 QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/promises tests/operator \
   tests/simulation tests/release/test_inputs.py)
@@ -162,11 +165,18 @@ newest: .venv-tools/.synced  ## tests with a newer Python, in build/newest (NEWE
 	.venv-tools/bin/uv pip install -q --python build/newest/bin/python --no-deps -e .
 	build/newest/bin/python -m pytest -n $$(($(WORKERS) + 1)) -m "not kubernetes" --durations=10 $(NEWEST_TESTS)
 
-test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Celery, in build/celery-suites (needs redis-server); ONLY="kombu tasks"
+test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Celery, in build/celery-suites (needs redis-server); ONLY="kombu tasks", SETUP=1, AMQP=1
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
+
+test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, and taskiq
+	JOBS_PYTHON=$(abspath $(BIN))/python $(BIN)/pytest tests/integration/jobs
+	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/jobs
+	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . celery==5.5.0 gevent 'taskiq==0.13.*' taskiq-aio-pika
+	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/integration/jobs/taskiq_column.py \
+	  tests/integration/jobs/test_celery_workers.py
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py

@@ -54,6 +54,7 @@ nav:
   - Background jobs:
       - Run Celery:
           - celery.md
+          - jobs.md
       - Limit it:
           - tutorials/celery.md
           - flow-control.md

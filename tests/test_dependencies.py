@@ -18,6 +18,7 @@ ALLOWED_IMPORTS = {
     "sybline.client": BARE,
     "sybline.celery": BARE | {"amqp", "billiard", "celery", "kombu"},
     "sybline.cli": BARE | {"rich", "shtab"},
+    "sybline.dramatiq": BARE | {"dramatiq", "pika"},
     "sybline.tracing": BARE | {"opentelemetry"},
 }
 # The commands for which docs/administration.md asks for sybline[broker]. They import its packages only when they run.

@@ -22,6 +22,8 @@ jobs:
           - test-amqp ONLY=management
           - test-amqp ONLY=migration
           - test-celery
+          - test-celery SETUP=1
+          - test-jobs
           - test-logins
           - test-permissions
           - test-rollback

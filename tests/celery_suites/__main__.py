@@ -21,6 +21,7 @@ from tests.support.redis_server import RedisServer
 
 BUILD = ROOT / "build/celery-suites"
 BIN = BUILD / "venv/bin"
+HAS_SETUP, IS_AMQP = bool(os.environ.get("SETUP")), bool(os.environ.get("AMQP"))
 RUN_S = 3_600
 PIDBOX_RESET = "test_pidbox_reset_after_repeated_control_errors"
 # Arguments of pytest by name. Each run has a process, a member and a Redis of its own, because some tests leave flags
@@ -48,7 +49,7 @@ def passes(sources: Path, *arguments: str) -> bool:
     """Run pytest in the sources of a package, and return whether it succeeded."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        Cluster(Path(directory), members=1) as cluster,
+        Cluster(Path(directory), members=1, amqp=IS_AMQP) as cluster,
         socket.socket() as dead,
     ):
         dead.bind(("127.0.0.1", 0))  # and does not listen
@@ -58,7 +59,7 @@ def passes(sources: Path, *arguments: str) -> bool:
         environment = {
             "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
-            "TEST_BROKER": f"{login}@{cluster.addresses[0]}",
+            "TEST_BROKER": cluster.amqp_url(1) if IS_AMQP else f"{login}@{cluster.addresses[0]}",
             "TEST_DEAD_BROKER": f"{login}@127.0.0.1:{dead.getsockname()[1]}",
             "TEST_BACKEND": f"redis://127.0.0.1:{redis.port}/0",
             "REDIS_HOST": "127.0.0.1",
@@ -81,11 +82,12 @@ def run(name: str) -> bool:
         shutil.copy(Path(__file__).with_name("kombu_adapter.py"), sources / adapter)
         return passes(sources, "-c", "setup.cfg", adapter, "--timeout", "60", "--force-reruns", "2")
     options = ("-p", "celery.contrib.pytest", "--timeout", "120", "--force-reruns", "1")
-    return passes(unpack("celery"), *options, *CELERY_RUNS[name])
+    plugins = ("-p", "tests.celery_suites.with_setup") if HAS_SETUP else ()
+    return passes(unpack("celery"), *options, *plugins, *CELERY_RUNS[name])
 
 
 def main() -> int:
-    names = ["kombu", *CELERY_RUNS]
+    names = [*CELERY_RUNS] if HAS_SETUP or IS_AMQP else ["kombu", *CELERY_RUNS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("only", nargs="*", help=f"some of: {' '.join(names)}")
     only = parser.parse_args().only

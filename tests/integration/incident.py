@@ -62,6 +62,7 @@ class Incident:
                 worker.kill()
 
     async def wait_for_dead_letters(self) -> None:
+        await wait_for(lambda: self.api.log.machine.queue("reports-dlq"), what="the worker has prepared its queue")
         await wait_for(lambda: total(self.api, "reports-dlq") == 14, what="all jobs have failed")
 
     async def wait_for_invoices(self) -> None:

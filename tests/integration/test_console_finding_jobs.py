@@ -27,7 +27,7 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
     await page.get_by_label("Search messages").fill("globex-6")
     await page.keyboard.press("Enter")
     cells = page.locator(".messages tbody tr:visible td")
-    await expect(cells).to_contain_text(["1", "shop.send_invoiceglobex-6", "globex", "[[6]", "blocked"])
+    await expect(cells).to_contain_text(["1", "shop.send_invoiceglobex-6", "globex", '[["globex", 6]', "blocked"])
     with incident.running_worker():
         await incident.wait_for_dead_letters()
         await select_the_mail_errors(page)

@@ -25,6 +25,7 @@ GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
     "celery.md",
     "docker.md",
     "finding-jobs.md",
+    "jobs.md",
     "tutorials/celery.md",
 }
 # The examples of the remaining pages need other programs, and have tests of their own.

@@ -138,6 +138,12 @@ def test_celery_runs_a_task(tmp_path, wheel, url, versions):
 
 
 @with_both_versions
+def test_dramatiq_declares_an_actor(tmp_path, wheel, versions):
+    program = "import dramatiq, sybline.dramatiq as s; dramatiq.actor(abs, broker=s.SyblineBroker(), tenant='x')"
+    Install(tmp_path, wheel, "dramatiq", versions).run("python", "-c", program)
+
+
+@with_both_versions
 def test_opentelemetry_follows_a_message(tmp_path, wheel, url, versions):
     install = Install(tmp_path, wheel, "opentelemetry", versions, url)
     assert install.run("python", "use_tracing.py", f"traced-{versions}") == "7\n"

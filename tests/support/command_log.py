@@ -17,6 +17,7 @@ from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consum
 from sybline.state_machine.commands import (
     Ack,
     AddBinding,
+    AddDeadLetterQueue,
     AdoptSettings,
     AnnounceConsumers,
     AnnouncePriority,
@@ -100,6 +101,7 @@ from sybline.state_machine.commands import (
     SetClaim,
     SetClock,
     SetIdentities,
+    SetJobDefaults,
     SetLowDiskCaps,
     SetPassword,
     SetPermissions,
@@ -453,9 +455,12 @@ class CommandLog:
             features = random_features(rng, TARGETS)
             has_dlq = not features.routes_dead_letters and rng.random() < 0.7
             return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, features)
+        if self._machine.version >= SetJobDefaults.since and rng.random() < 0.1:
+            defaults = SetJobDefaults(caller, queue, enabled=rng.random() < 0.7)
+            return AddDeadLetterQueue(caller, queue) if rng.random() < 0.2 else defaults
         if self._machine.version >= ChangeQueue.since and rng.random() < 0.5:
             return self._use_keys_and_group_limits(caller, queue)
-        features = changed_features(rng, stats.options, () if stats.dead_letters else TARGETS)
+        features = changed_features(rng, stats.options, () if stats.declared.own.config.dead_letter else TARGETS)
         return rng.choice(
             (
                 ConfigureQueue(caller, queue, stats.size, stats.retry_limit, rng.choice((0, 40)), features),
@@ -477,7 +482,7 @@ class CommandLog:
         )
         rule = {}
         if self._machine.version >= versions.OWN_UNIQUE_RULES:
-            if rng.random() < 0.2:
+            if rng.random() < 0.35:
                 by_key = rng.choice((CancelByKey, FreeKey))(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
                 return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))
             rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))

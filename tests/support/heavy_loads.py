@@ -313,6 +313,8 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.Subscribe(root, "q", connection.consumer[::-1], ""))
         log.apply(c.Unsubscribe("q", connection.consumer[::-1], 0))
         log.apply(c.ConfigureQueue(root, "q", 100, -1, 0, QueueFeatures()))
+        log.apply(c.AddDeadLetterQueue(root, "q"))
+        log.apply(c.SetJobDefaults(root, "q", enabled=True))
         log.apply(c.ChangeQueue(root, "q", (("max_unacked", 100),)))
         log.apply(c.ChangeGroups(root, "q", (("g", (("paused", True),)),)))
         log.apply(c.EnqueueBatch((single, single, single)))

@@ -71,6 +71,8 @@ def __getattr__(name: str) -> Any:
 
     if name == "__version__":
         return import_module("importlib.metadata").version("sybline")
+    if name == "celery":
+        return import_module("sybline.celery")
     if name[:1].isupper() or name == "__all__":  # `from sybline import limits` asks here too, and needs no client
         old_names = import_module("sybline.client.compat").CLASSES
         if name == "__all__":

@@ -92,6 +92,10 @@ COUNTED_VALUES_BYTES_MAX: Final = 512 * KIB  # The size of those values.
 COUNTED_VALUE_BYTES_MAX: Final = 1 * KIB  # The longest value that is counted, and the longest job name or id.
 NACK_ERROR_BYTES_MAX: Final = 512  # The error text of a nack or reject is cut to this size.
 ALL_ERRORS_BYTES_MAX: Final = 16 * MIB  # The memory for the error texts of all queues (N-10).
+JOB_ATTEMPTS: Final = 5  # These four are the job defaults. They are rules of the state machine.
+JOB_GROUP_UNACKED: Final = 10_000
+JOB_DEAD_LETTERS: Final = 100_000
+JOB_DEAD_LETTER_BYTES: Final = 256 * MIB
 QUEUE_ERRORS_BYTES_MAX: Final = 16 * MIB  # At state version 7, each queue has this limit instead.
 
 # --- Names (Z-2, wire §8) ---

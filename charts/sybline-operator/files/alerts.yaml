@@ -220,6 +220,12 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#messages-were-deleted
+      - alert: SyblineDeadLettersAlmostFull
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow="drop_oldest", queue=~".+-dlq"}) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "The dead-letter queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of a limit or above, and deletes its oldest messages when it is full"
+          runbook_url: docs/jobs.md#job-defaults
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m

@@ -6,8 +6,8 @@ import traceback
 
 import pytest
 
-from sybline.client.error_texts import describe_error
 from sybline.service.jobs import MessageContent
+from sybline.util.error_texts import describe_error
 
 
 def content(body: str) -> MessageContent:

@@ -39,6 +39,13 @@ def access_list_is_set_and_loses_a_deleted_user(log):
 
 
 @case
+def job_defaults_are_turned_on_and_off(log):
+    log.queue("q")
+    for enabled in (True, False):
+        log.do(c.SetJobDefaults(log.root, "q", enabled))
+
+
+@case
 def new_queue_adopts_the_dead_letter_queue_of_a_deleted_one(log):
     log.queue("q", dlq=True)
     log.publish("q")

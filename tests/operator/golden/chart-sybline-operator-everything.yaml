@@ -515,6 +515,16 @@ spec:
         > 0
       labels:
         severity: warning
+    - alert: SyblineDeadLettersAlmostFull
+      annotations:
+        runbook_url: https://git.example/sybline/docs/jobs.md#job-defaults
+        summary: The dead-letter queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of a limit or above, and deletes its oldest
+          messages when it is full
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow="drop_oldest", queue=~".+-dlq"})
+        >= 0.8
+      labels:
+        severity: warning
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/dead-letters.md#parked-dead-letters

@@ -25,6 +25,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import ERROR_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.service.activity import ChannelInfo, ChannelMode
@@ -33,6 +34,7 @@ from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, Repl
 from sybline.service.amqp_model.names import strip_line_breaks
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.versions import ERROR_TEXTS
 
 NO_METHOD: Final = bytes(ID_BYTES)
 _PUBLISH_IDS: Final = IDS[methods.BasicPublish]
@@ -128,6 +130,8 @@ class AmqpChannel:
         if isinstance(method, methods.BasicNack | methods.BasicReject):
             multiple = isinstance(method, methods.BasicNack) and method.multiple
             self._ack_or_nack("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
+        elif isinstance(method, methods.QueueDeclare) and method.queue == ERROR_QUEUE:
+            self._set_error_text(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())
@@ -275,6 +279,20 @@ class AmqpChannel:
             self._hold(partial(self._ack_or_nack_after_publishes, verdict, taken))
         else:
             self.consumers.buffer_settlement(verdict, taken)
+
+    def _set_error_text(self, method: methods.QueueDeclare) -> None:
+        """Keep an error text for a delivery's nack or reject, whose frames have no field for it (N-10)."""
+        tag, error = method.arguments.get("delivery-tag"), method.arguments.get("error")
+        if not (isinstance(tag, int) and isinstance(error, str)):
+            raise precondition_failed(f"{ERROR_QUEUE} needs the arguments delivery-tag, an integer, and error, a text")
+        if tag not in self.consumers.tags.unacked:
+            raise precondition_failed(f"unknown delivery tag {tag}")
+        if self._client.machine().version < ERROR_TEXTS:
+            raise precondition_failed("error texts need all members to be upgraded")
+        owner, position = self.consumers.tags.unacked[tag]
+        owner.set_error_text(position, error)
+        if not method.no_wait:
+            self._client.send(self.number, methods.QueueDeclareOk(ERROR_QUEUE, 0, 0))
 
     async def _ack_or_nack_after_publishes(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         await self._order.wait_for_publishes()

@@ -12,13 +12,15 @@ from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.delivery.consumer import Consumer, merge_ranges
 from sybline.delivery.in_flight import LARGE_BYTES
-from sybline.state_machine.commands import Nack, PositionRange, Reject
+from sybline.state_machine.commands import Nack, NackWithError, PositionRange, Reject, RejectWithError
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
+from sybline.util.error_texts import describe_error
 
 # "unsent" requeues a message without counting a failed attempt.
 Verdict: TypeAlias = Literal["ack", "requeue", "reject", "unsent"]
 _SLICE_BYTES: Final = LARGE_BYTES  # Bodies are read this much at a time, so a slow reader holds little memory.
+_ERROR_TEXTS_MAX: Final = 100  # Those that await their nack or reject, which normally is the next frame.
 _HEADER_SLICES: Final = 8  # Their headers may take this many times as much, so that usual ones cause no further reads.
 
 
@@ -41,6 +43,8 @@ class AmqpConsumer:
         self.has_failed = False  # Its failure is closing the channel, so nothing waits for its acks.
         self._unsent: deque[Delivery] = deque()
         self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
+        self._error_texts: dict[int, str] = {}  # By id.
+        self._explained: list[Nack | Reject] = []  # The buffered nacks and rejects that have one.
         self.settlements = 0
         self._last_nack = 0  # The number of the last settlement with a nack or reject.
         self.repair_waits = 0  # How often in a row its next message was found damaged.
@@ -124,6 +128,8 @@ class AmqpConsumer:
 
     def buffer_settlement(self, verdict: Verdict, position: int, messages: int = 1) -> None:
         """Buffer an ack, nack or reject until `settle` is called."""
+        if self._error_texts and self._buffer_with_error_text(verdict, position):
+            return
         ranges = self._verdicts.get(verdict)
         if ranges is None:
             self._verdicts[verdict] = [[position, position + messages]]
@@ -133,6 +139,25 @@ class AmqpConsumer:
             ranges[-1][1] += messages
         else:
             ranges.append([position, position + messages])
+
+    def set_error_text(self, position: int, error: str) -> None:
+        """Keep the error text for a message's nack or reject."""
+        if len(self._error_texts) >= _ERROR_TEXTS_MAX:
+            del self._error_texts[next(iter(self._error_texts))]
+        self._error_texts[position] = describe_error(error)
+
+    def _buffer_with_error_text(self, verdict: Verdict, position: int) -> bool:
+        """Buffer a nack or reject with its error text. Return False if it has none."""
+        error = self._error_texts.pop(position, "")
+        if not error or verdict not in ("requeue", "reject") or not self.consumer.uses_leases:
+            return False
+        holder, queue, ranges = self.consumer.holder, self.consumer.queue, (PositionRange(position, 1),)
+        if verdict == "reject":
+            self._explained.append(RejectWithError(holder, queue, ranges, error))
+        else:
+            self._explained.append(NackWithError(holder, queue, ranges, batch=True, error=error))
+        self._last_nack = self.settlements + 1
+        return True
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
         """Requeue a cancelled consumer's unsent messages, and the batch `taken` from `take_unsent_batch`."""
@@ -146,13 +171,15 @@ class AmqpConsumer:
     def settle(self) -> None:
         """Propose the buffered acks, nacks and rejects."""
         noted, self._verdicts = self._verdicts, {}
-        if not noted or self.is_closed:
+        explained, self._explained = self._explained, []
+        if not (noted or explained) or self.is_closed:
             return
         verdicts = {name: [PositionRange(first, end - first) for first, end in each] for name, each in noted.items()}
         acked: Sequence[PositionRange] = verdicts.pop("ack", ())
         self.settlements += 1
         self.settling[self] = None
-        self.consumer.settle(self.settlements, acked, [self._build_command(*each) for each in verdicts.items()])
+        others = [self._build_command(*each) for each in verdicts.items()]
+        self.consumer.settle(self.settlements, acked, others + explained)
 
     def _build_command(self, verdict: Verdict, ranges: list[PositionRange]) -> Nack | Reject:
         holder, queue = self.consumer.holder, self.consumer.queue

@@ -8,13 +8,15 @@ from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
+from sybline.amqp_codec.properties import GROUP_HEADER
 from sybline.delivery.rows import Rows
 from sybline.service.amqp_model.messages import (
     add_delivery_metadata,
-    add_group_header,
+    add_header,
     amqp_exchange_name,
     delivered_properties,
 )
@@ -34,12 +36,14 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.key) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
     sets, frame_bytes_max = list(map(delivered_properties, read.headers)), client.wire.frame_bytes_max
-    uses_leases = owner.consumer.uses_leases
+    uses_leases, attempts = owner.consumer.uses_leases, client.machine().job_attempts(owner.consumer.key)
     for row in read.rows:
         first, count, routing, earlier = row.position, row.count, row.routing, row.delivery.acquired_count - 1
         route, properties = (routing.exchange, routing.routing_key), sets[read.headers[row.headers]]
         if routing.group and not is_amqp_header_set(row.headers):
-            properties = add_group_header(properties, routing.group)
+            properties = add_header(properties, GROUP_HEADER, routing.group)
+        if attempts and row.delivery.failures + 1 >= attempts:
+            properties = add_header(properties, LAST_ATTEMPT_HEADER, True)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
         if dead_letter_info is not None or routing.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0

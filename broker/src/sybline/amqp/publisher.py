@@ -19,8 +19,11 @@ from sybline.amqp.content import PendingPublish
 from sybline.amqp.context import Client
 from sybline.amqp.intake import InputBackpressure
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import DUPLICATE_TEXT, RETURN_DUPLICATE_HEADER
+from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
+from sybline.amqp_codec.properties import split_properties
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
 from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
@@ -288,6 +291,10 @@ class AmqpPublisher:
                 (each for each in missed if not bisect_right(duplicates.get((number, each.subject), ()), at) % 2), None
             )
             if rejected is None:
+                if _wants_duplicate_returned(message) and any(
+                    key == number and bisect_right(bounds, at) % 2 for (key, _), bounds in duplicates.items()
+                ):
+                    self._send_basic_return(message, DUPLICATE_TEXT)
                 message.origin.confirm(message.tag)
             else:
                 self._report_rejection(message, rejected)
@@ -297,17 +304,24 @@ class AmqpPublisher:
         if rejected.reason in _UNROUTABLE:
             self._context.unroutable += 1
             if message.target.method.mandatory and origin.is_open:
-                self._send_basic_return(message)
+                self._send_basic_return(message, "NO_ROUTE")
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
             origin.nack(message.tag)
         else:
             origin.close_with_error(rejected)
 
-    def _send_basic_return(self, message: PendingPublish) -> None:
+    def _send_basic_return(self, message: PendingPublish, text: str) -> None:
         wire, published = self._client.wire, message.target.method
-        method = encode_method(methods.BasicReturn(_NO_ROUTE, "NO_ROUTE", published.exchange, published.routing_key))
+        method = encode_method(methods.BasicReturn(_NO_ROUTE, text, published.exchange, published.routing_key))
         chunks: list[bytes | memoryview] = []
         properties = read_properties(message.headers)
         append_message(chunks, message.origin.number, method, properties, message.body, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))
+
+
+def _wants_duplicate_returned(message: PendingPublish) -> bool:
+    if RETURN_DUPLICATE_HEADER.encode() not in message.headers or not message.origin.is_open:
+        return False
+    headers = decode_table(split_properties(read_properties(message.headers)).get("headers", b""))
+    return bool(headers.get(RETURN_DUPLICATE_HEADER))

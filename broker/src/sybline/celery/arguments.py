@@ -8,7 +8,13 @@ from typing import Any, Final
 from kombu.exceptions import ChannelError
 
 from sybline import limits
-from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER
+from sybline.amqp_codec.properties import (
+    GROUP_HEADER,
+    UNIQUE_FOR_HEADER,
+    UNIQUE_KEY_HEADER,
+    UNIQUE_RETRY_HEADER,
+    UNIQUE_UNTIL_HEADER,
+)
 from sybline.celery.notices import log_once
 from sybline.client.publish_options import PublishKeywords
 from sybline.queue_options.advice import unit_warnings
@@ -24,6 +30,11 @@ _OPTIONS: Final = {
     "x-message-ttl": ("message_ttl_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX),
     "x-expires": ("expires_ms", limits.QUEUE_EXPIRY_MS_MIN, limits.TTL_MS_MAX),
     "x-consumer-timeout": ("consumer_timeout_ms", limits.CONSUMER_TIMEOUT_MS_MIN, limits.TTL_MS_MAX),
+}
+_RULE_OPTIONS: Final = {
+    UNIQUE_UNTIL_HEADER: "unique_until",
+    UNIQUE_FOR_HEADER: "unique_for",
+    UNIQUE_RETRY_HEADER: "unique_retry",
 }
 _WITHOUT_MEANING: Final = {"x-queue-type", "x-queue-mode"}  # every queue is replicated and on disk
 
@@ -77,6 +88,10 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
         options["group"] = str(group) if type(group) is int else group
     if (key := headers.get(UNIQUE_KEY_HEADER)) is not None:
         options["unique_key"] = key if isinstance(key, str) else json.dumps(key, default=str)
+        rule: Any = {name: headers[header] for header, name in _RULE_OPTIONS.items() if header in headers}
+        if isinstance(rule.get("unique_for"), int):
+            rule["unique_for"] /= 1000
+        options.update(rule)
     if priority := _read_property(properties, "priority"):
         options["priority"] = min(priority, limits.PRIORITY_MAX)
     if (ttl_ms := _read_property(properties, "expiration")) is not None:

@@ -212,7 +212,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         subscription = Subscription(
             name,
             consumer,
-            has_attempt_limit=info.max_attempts is not None,
+            max_attempts=info.max_attempts or 0,
             timeout_s=countdowns.consumer_timeout_s(info),
         )
         self._subscriptions = [*(each for each in self._subscriptions if not each.is_closed), subscription]

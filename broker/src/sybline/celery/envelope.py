@@ -6,6 +6,7 @@ from typing import Any, Final
 from kombu.exceptions import ContentDisallowed, SerializationError
 from kombu.utils.json import loads
 
+ETA_HEADER: Final = "x-sybline-eta"  # In place of `eta`, for a task that waits in the broker and never in a worker.
 # What kombu and Celery raise for a message of an unexpected shape.
 MALFORMED: Final = (
     *(ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError),

@@ -27,9 +27,9 @@ class FetchedMessage:
         """Ack or nack the message. The legacy unary API has no reject, so a reject is sent as an ack."""
         try:
             if how is BlockingMessage.nack:
-                _call(self._broker, "BatchNack", mq_pb2.BatchNackUpdate(queueName=self._queue, ids=[self._id]))
+                call(self._broker, "BatchNack", mq_pb2.BatchNackUpdate(queueName=self._queue, ids=[self._id]))
             else:
-                _call(self._broker, "BatchAck", mq_pb2.BatchAckUpdate(queueName=self._queue, id=[self._id]))
+                call(self._broker, "BatchAck", mq_pb2.BatchAckUpdate(queueName=self._queue, id=[self._id]))
         except BrokerError as error:
             if error.reason != "QUEUE_NOT_FOUND":
                 log.warning(
@@ -39,9 +39,10 @@ class FetchedMessage:
 
 def fetch(broker: BlockingBroker, queue: str) -> FetchedMessage | None:
     """Lease one ready message, or return None if there is none."""
-    messages = _call(broker, "GetMessages", mq_pb2.RequestMessageData(queueName=queue, amount=1)).messages
+    messages = call(broker, "GetMessages", mq_pb2.RequestMessageData(queueName=queue, amount=1)).messages
     return FetchedMessage(broker, queue, messages[0]) if messages else None
 
 
-def _call(broker: BlockingBroker, method: str, request: object) -> Any:
+def call(broker: BlockingBroker, method: str, request: object) -> Any:
+    """Call a gRPC method for which the client has no function."""
     return broker._loop.run(broker._async_broker._call, method, request, None)

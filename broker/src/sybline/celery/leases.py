@@ -78,7 +78,7 @@ class Lease:
     def check_before_start(self, *, may_requeue: bool) -> bool:
         """Return whether an unacked task may start. If its lease is lost or too old, nack it and return False."""
         timeout_s = self.subscription.timeout_s
-        wait_s_max = timeout_s if self.subscription.has_attempt_limit else WAIT_S_MAX * timeout_s / limits.LEASE_S_MAX
+        wait_s_max = timeout_s if self.subscription.max_attempts else WAIT_S_MAX * timeout_s / limits.LEASE_S_MAX
         if self.is_lost or (may_requeue and clock.monotonic_s() - self.since_s > wait_s_max):
             self.settle(BlockingMessage.nack)
             return False
@@ -93,12 +93,12 @@ class Subscription:
         queue: str,
         consumer: BlockingConsumer,
         *,
-        has_attempt_limit: bool = False,
+        max_attempts: int = 0,
         timeout_s: float = limits.LEASE_S_MAX,
     ) -> None:
         self.queue = queue
         self.consumer = consumer
-        self.has_attempt_limit = has_attempt_limit  # the queue dead-letters messages that are requeued too often
+        self.max_attempts = max_attempts  # the queue's limit when the consumer started, or 0
         self.timeout_s = timeout_s  # the queue's consumer timeout when the consumer started
         self.unconfirmed: deque[int] = deque(maxlen=_UNCONFIRMED_MAX)  # tasks that started without a confirmed ack
         self.is_cancelled = self.has_failed = self.is_closed = False

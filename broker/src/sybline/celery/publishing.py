@@ -13,6 +13,7 @@ from kombu.utils.json import dumps
 from sybline.celery import countdowns
 from sybline.celery.arguments import read_properties
 from sybline.celery.declarations import TEMPORARY, Declarations
+from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.notices import log_once
 from sybline.celery.results import is_result_queue
 from sybline.celery.routing import Destination, destinations_of
@@ -37,6 +38,7 @@ class Publisher:
         self._declarations = declarations
         self._expiry_grace_s = expiry_grace_s
         self._too_old_until_s = -math.inf
+        self.duplicates = 0  # The publishes that a queue has dropped.
 
     def publish(
         self, broker: BlockingBroker, message: dict[str, Any], exchange: str, kind: str | None, routing_key: str
@@ -76,6 +78,8 @@ class Publisher:
 
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
+        if ETA_HEADER in (headers := message["headers"]) and not headers.get("eta"):
+            return countdowns.seconds_until_due({"eta": headers[ETA_HEADER]})
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
         may_hold = 0 < due_in_s <= countdowns.HELD_S and countdowns.may_task_wait_in_worker(message["headers"])
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
@@ -113,6 +117,8 @@ class Publisher:
                 log.warning("Deleting the queue %s: it is full and has no consumer", full[1])
                 broker.delete_queue(full[1])
         _raise_if_temporary_queue_skipped(skipped)
+        if skipped and skipped.duplicate_in:
+            self.duplicates += 1
         return True
 
     def _publish_with_fallback(

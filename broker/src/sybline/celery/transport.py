@@ -12,6 +12,7 @@ from sybline.addresses import CLIENT_PORT
 from sybline.celery import urls
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.declarations import Declarations
+from sybline.celery.grpc_link import GrpcLink
 from sybline.celery.publishing import Publisher
 from sybline.celery.sharing import SharedBroker
 from sybline.client import environment
@@ -52,6 +53,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.publisher: Publisher
         self.shared: SharedBroker
         self.timeout_s = TIMEOUT_S
+        self.link = GrpcLink()
 
     @property
     def broker(self) -> BlockingBroker:

@@ -23,7 +23,7 @@ from kombu.exceptions import ContentDisallowed, DecodeError
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.envelope import MALFORMED
 from sybline.celery.leases import Lease
-from sybline.client.error_texts import describe_error
+from sybline.util.error_texts import describe_error
 
 # Pools that call `accept_callback` and then the task, in one thread of the worker's process.
 _IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "thread", "gevent", "eventlet")}

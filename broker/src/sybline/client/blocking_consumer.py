@@ -15,7 +15,6 @@ from weakref import finalize
 from sybline.client import handlers
 from sybline.client.consumer import Consumer, check_prefetch, check_workers
 from sybline.client.delivery import Delivered
-from sybline.client.error_texts import describe_error
 from sybline.client.errors import ClosedError
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.loop_thread import WAKE_S, LoopThread, ThreadQueue, new_thread_queue
@@ -23,6 +22,7 @@ from sybline.client.message import Confirmation, Message, read_delay_ms
 from sybline.client.payload import Body
 from sybline.client.publish_options import Duration
 from sybline.client.timeouts import check_timeout
+from sybline.util.error_texts import describe_error
 
 _Arrivals: TypeAlias = ThreadQueue[Message | BaseException | None]  # None marks the end.
 RESUME_POLL_S: Final = 0.02

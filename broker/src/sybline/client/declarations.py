@@ -11,6 +11,7 @@ from sybline.client.status import log
 from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
 
+JOBS_SINCE: Final = 8  # The state version with job defaults, and with a message's own rule of uniqueness.
 _ORIGINAL_OPTIONS: Final = frozenset({"max_messages", "max_attempts"})  # those that the original API has
 # Release 0.2.0 has none of these.
 OPTION_METHODS: Final = ("Queues.DeclareQueue", "Queues.ConfigureQueue", "Queues.DefineQueue", "Queues.ConfigureGroups")

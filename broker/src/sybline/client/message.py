@@ -9,7 +9,6 @@ from typing import Any, Final, Literal, TypeAlias
 from sybline import limits
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import Delivered, DeliveryInfo
-from sybline.client.error_texts import describe_error
 from sybline.client.errors import UnavailableError
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.payload import Body
@@ -17,6 +16,7 @@ from sybline.client.publish_options import Duration, read_duration_ms
 from sybline.client.replies import send_reply
 from sybline.client.status import log
 from sybline.client.timeouts import check_timeout, effective_timeout_s
+from sybline.util.error_texts import describe_error
 
 RETURN_DELAY_S_MAX: Final = limits.RETURN_DELAY_MS_MAX // 1000
 # Delay of the nack after a cancelled block. An exiting program has closed its consumer by then.

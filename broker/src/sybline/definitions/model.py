@@ -342,6 +342,8 @@ def definitions_from_responses(
 ) -> Definitions:
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [*queues], [*roles]
+    of_jobs = {each.dead_letter_queue for each in queues if each.job_defaults.dead_letter_queue}
+    queues = [each for each in queues if each.name not in of_jobs]  # Workers create them again.
     transient = _find_temporary_queues(queues)
     temporary = {
         each.name: build_queue_entry(each, settings.state_version) for each in queues if each.name in transient
@@ -402,7 +404,7 @@ def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition
         if queue.options.auto_delete and defined.get("overflow") == "skip":
             del defined["overflow"]  # It is the default, which the entry would otherwise make explicit.
         defined |= _build_option_sources(queue.definition)
-    if queue.dead_letter_queue:
+    if queue.dead_letter_queue and not queue.job_defaults.dead_letter_queue:
         defined["dead_letters"] = True
     for side in SIDES:
         if entries := getattr(queue.access, side):

@@ -130,6 +130,9 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
         if queue.options.exclusive:
             omitted.add("exclusive queues")
             continue
+        source = scope.machine.queue(scope.call.caller.queue_key(queue.source)) if queue.source else None
+        if source is not None and source.has_default_dead_letter_queue:  # Workers create it again.
+            continue
         if any(scope.machine.access_list(queue.key) or ()):
             omitted.add("access lists of queues")
         shown = queues.declaration_to_json(queue)
@@ -168,7 +171,7 @@ def _export_sybline_options(queue: QueueStats, arguments: Json) -> Json:
         own |= {"arguments": definition.decoded_arguments, "exported_arguments": arguments}
     if definition.defaults and not queue.source:
         own["defaults"] = dict(definition.defaults)
-    if queue.dead_letters:
+    if definition.dead_letters:
         own["dead_letters"] = True
     if queue.name not in queue.keys:
         own["routing_keys"] = queue.keys

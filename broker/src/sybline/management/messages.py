@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from sybline.amqp_codec.fields import decode_table, encode_table, to_json
 from sybline.amqp_codec.methods import BasicPublish
-from sybline.amqp_codec.properties import join_properties, split_properties
+from sybline.amqp_codec.properties import GROUP_HEADER, join_properties, split_properties
 from sybline.delivery.bodies import MemoryRequest
 from sybline.delivery.consumer import LEASE_BYTES
 from sybline.delivery.fetch import Fetch
@@ -242,7 +242,7 @@ def _message_metadata_to_json(request: ManagementRequest, rows: Rows, row: Row) 
     route = routing.exchange, routing.routing_key
     stored = messages.delivered_properties(row.headers)
     if routing.group and not is_amqp_header_set(row.headers):
-        stored = messages.add_group_header(stored, routing.group)
+        stored = messages.add_header(stored, GROUP_HEADER, routing.group)
     properties = messages.add_delivery_metadata(
         stored, routing.priority, 0, dead_letter_info, route, wall_time(request.api_context)
     )

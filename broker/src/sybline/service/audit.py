@@ -23,6 +23,8 @@ _AUDITED: Final = frozenset(
     {
         commands.DeclareQueue,
         commands.ConfigureQueue,
+        commands.AddDeadLetterQueue,
+        commands.SetJobDefaults,
         commands.ChangeQueue,
         commands.ChangeGroups,
         commands.DeleteQueue,

@@ -31,9 +31,18 @@ from sybline.queue_options.flow_keys import (
 from sybline.queue_options.rates import RATE_PREFIXES, Rate
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
-from sybline.service.validation import check_dead_letter_target
+from sybline.service.validation import check_dead_letter_target, check_queue_name
 from sybline.state_machine import versions
-from sybline.state_machine.commands import AnyCommand, Caller, ChangeQueue, ConfigureQueue, DeclareQueue, OptionChanges
+from sybline.state_machine.commands import (
+    AddDeadLetterQueue,
+    AnyCommand,
+    Caller,
+    ChangeQueue,
+    ConfigureQueue,
+    DeclareQueue,
+    OptionChanges,
+    SetJobDefaults,
+)
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
@@ -131,7 +140,7 @@ class QueueDeclarations:
         if not matching:
             return _queue_exists_reply(queue, next(_find_differences(wanted, declared.own.by_name())))
         stored, definition = matching[0]
-        config = structs.replace(_resolve_limits(queue, request.options.limits()), dead_letter=request.dead_letters)
+        config = structs.replace(_resolve_limits(queue, request), dead_letter=request.dead_letters)
         own = StoredOptions(config, stored.features if wanted or request.queue_type else DEFAULT_FEATURES)
         reply = await self._propose(
             self._build_declare_command(queue.name, key, own, definition if own == stored else None)
@@ -184,6 +193,25 @@ class QueueDeclarations:
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
 
+    async def add_dead_letter_queue(self, name: str) -> None:
+        """Give a queue its own dead-letter queue (Q-10). Raises the same errors as `update`."""
+        check_queue_name(name, field="name", dead_letter=True)
+        if (queue := self._find_queue(name)) is not None:
+            check_combination(QueueOptions(**queue.declared.own.by_name()), dead_letters=True)
+        if isinstance(reply := await self._propose(AddDeadLetterQueue(self._caller, name)), Rejected):
+            raise rejection_error(reply)
+
+    async def set_job_defaults(self, name: str, *, enabled: bool) -> AnyReply:
+        """Turn the job defaults of a queue on or off (Q-10). The reply may be a rejection.
+
+        Workers ask for them at each start, so that needs no permission and no log entry once a queue has them.
+        """
+        check_queue_name(name, field="name", dead_letter=enabled)
+        queue = self._find_queue(name)
+        if enabled and queue and queue.has_job_defaults and (queue.dead_letters or queue.options.routes_dead_letters):
+            return Done(changed=False)
+        return await self._propose(SetJobDefaults(self._caller, name, enabled))
+
     def _build_merged_change(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
         """Return a command that sets all of the queue's options. It is rejected if they change concurrently."""
         options = replace(options, **dict[str, Any](list_option_changes(options)))
@@ -211,7 +239,7 @@ class QueueDeclarations:
         """Replace the whole definition of a queue, keeping its messages. Raises the same errors as `declare`."""
         if _is_dead_letter_queue(queue):
             raise InvalidOption("type", "a dead-letter queue has no definition to replace; change its options instead")
-        definition = self._build_definition(replace(request, dead_letters=bool(queue.dead_letters)))
+        definition = self._build_definition(replace(request, dead_letters=queue.declared.own.config.dead_letter))
         own = derive_options_without_policy(definition)
         command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
         return await self._propose(structs.replace(command, explicit=("paused",) * request.specifies_paused))
@@ -239,13 +267,15 @@ def _apply_option_changes(own: StoredOptions, changes: Options) -> StoredOptions
     return StoredOptions(config, features)
 
 
-def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:
+def _resolve_limits(queue: QueueStats, request: QueueRequest) -> QueueConfig:
     """Return the limits to propose for a redeclaration: the current or original ones if they match the request.
 
     Otherwise return the requested ones, so that the state machine reports the conflict.
     """
-    own, first = queue.declared.own, queue.declared.original_options
-    matching = (each for each in (own, first) if not any(_find_differences(requested, each.by_name())))
+    own, first, requested = queue.declared.own, queue.declared.original_options, request.options.limits()
+    predates_dead_letter_queue = own.config.dead_letter != request.dead_letters == first.config.dead_letter
+    candidates = (first,) if predates_dead_letter_queue else (own, first)
+    matching = (each for each in candidates if not any(_find_differences(requested, each.by_name())))
     return (next(matching, None) or _apply_option_changes(own, requested)).config
 
 

@@ -18,8 +18,8 @@ from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_sl
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
 from sybline.state_machine.owners import owned
+from sybline.state_machine.queues import additions, flow_changes, lost_messages, waiting_jobs
 from sybline.state_machine.queues import admin as queues
-from sybline.state_machine.queues import flow_changes, lost_messages, waiting_jobs
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import acks, renewal, subscriptions
@@ -149,6 +149,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Unbind: queues.decide_unbind,
     commands.SetQueueAccess: queues.decide_set_queue_access,
     commands.ConfigureQueue: queues.decide_configure_queue,
+    commands.AddDeadLetterQueue: additions.decide_add_dead_letter_queue,
+    commands.SetJobDefaults: additions.decide_set_job_defaults,
     commands.ChangeQueue: flow_changes.decide_change_queue,
     commands.ChangeGroups: flow_changes.decide_change_groups,
     commands.SetQueueOwner: owned.decide_set_queue_owner,

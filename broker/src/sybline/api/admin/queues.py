@@ -90,7 +90,7 @@ class QueueAdministration:
         if stats is None or access is None:
             raise queue_not_found(name)
         shown = queue_to_proto(stats, access, self._log.now_ms())
-        if any(stats.policies):
+        if any(stats.policies) or stats.has_job_defaults:
             shown.option_sources.update(machine.option_sources(key))
         timeout_ms = min(machine.lease_timeout_ms(key), TTL_MS_MAX)
         if timeout_ms != stats.options.consumer_timeout_ms:  # It comes from the argument or a policy.
@@ -208,6 +208,10 @@ class QueueAdministration:
         """Change the specified options of a queue, and keep the others (Q-9)."""
         check_queue_name(request.name, field="name")
         requested = read_requested_options(request.options)
+        if request.dead_letters or request.HasField("job_defaults"):
+            if requested.specified() or call.staged is not None:
+                raise invalid("options", "dead_letters and job_defaults cannot be used with options, or in a batch")
+            return await self._configure_additions(call, request)
         if not requested.specified():
             raise invalid("options", "options must specify at least one option to change")
         await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
@@ -218,6 +222,17 @@ class QueueAdministration:
         if requested.paused is False and (source := queue.option_sources.get("paused")):
             warnings.append(f"it is still paused by its {source}; remove the key paused there")
         return pb.ConfigureQueueResponse(queue=queue, warnings=warnings).SerializeToString()
+
+    async def _configure_additions(self, call: Call, request: pb.ConfigureQueueRequest) -> bytes:
+        await self._gate.catch_up_and_authorize(call, SeeInListing("queue", request.name))
+        if request.dead_letters:
+            with translate_option_errors():
+                await self._declarations(call).add_dead_letter_queue(request.name)
+        if request.HasField("job_defaults"):
+            reply = await self._declarations(call).set_job_defaults(request.name, enabled=request.job_defaults)
+            if isinstance(reply, Rejected):
+                raise rejection_error(reply)
+        return pb.ConfigureQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""
@@ -292,6 +307,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
     refused, duplicates = split_duplicates(counters)
     limits, options = _options_to_proto_fields(stats.declared.own)
     policy, operator_policy = stats.policies
+    is_overridden = any(stats.policies) or stats.has_job_defaults
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
@@ -299,7 +315,8 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
         options=options,
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
-        effective_options=_options_to_proto_fields(stats.effective_options)[1] if any(stats.policies) else None,
+        effective_options=_options_to_proto_fields(stats.effective_options)[1] if is_overridden else None,
+        job_defaults={"dead_letter_queue": stats.has_default_dead_letter_queue} if stats.has_job_defaults else None,
         definition=definition_to_proto_fields(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,

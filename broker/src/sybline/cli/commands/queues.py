@@ -1,7 +1,7 @@
 """`sybline queues …`: queues, their messages and their access lists."""
 
 import sys
-from argparse import Namespace
+from argparse import BooleanOptionalAction, Namespace
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
@@ -27,7 +27,14 @@ from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.commands.stream_reading import replay
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, as_dict
-from sybline.client.declarations import OPTION_METHODS, build_definition, plan_declaration, update_limits, update_queue
+from sybline.client.declarations import (
+    JOBS_SINCE,
+    OPTION_METHODS,
+    build_definition,
+    plan_declaration,
+    update_limits,
+    update_queue,
+)
 from sybline.client.listing import list_all
 from sybline.queue_options import (
     FIELDS,
@@ -41,6 +48,7 @@ from sybline.queue_options.advice import ack_preconditions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
+from sybline.v1.admin_pb2 import ListSettingsRequest
 
 QUEUES: Final = CommandGroup("""\
 examples:
@@ -149,10 +157,20 @@ async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[st
     _NAME,
     _GROUP,
     partial(add_option_flags, fields=[each for each in FIELDS if not each.is_fixed], is_change=True),
+    argument("--dead-letters", action="store_true", help="give it the dead-letter queue NAME-dlq"),
+    argument(
+        "--job-defaults",
+        action=BooleanOptionalAction,
+        help="give it a dead-letter queue, an attempt limit and fair groups, unless it or a policy sets them",
+    ),
     DRY_RUN,
 )
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     options = _read_options(arguments)
+    if arguments.dead_letters or arguments.job_defaults is not None:
+        queue = await _update_additions(client, arguments)  # First, so that a new limit deletes no message.
+        if not options.specified():
+            return CommandResult(queue, describe_queue(queue))
     if not options.specified():
         raise UsageError("nothing to update: pass at least one flag, such as --message-ttl")
     if arguments.group is not None:
@@ -170,6 +188,18 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
         raise CommandFailed(str(error)) from error
     _print_ack_preconditions(options)
     return CommandResult(queue, describe_queue(queue))
+
+
+async def _update_additions(client: MemberClient, arguments: Namespace) -> pb.Queue:
+    if arguments.group is not None or arguments.dry_run:
+        raise UsageError("--dead-letters and --job-defaults cannot be used with --group or --dry-run")
+    if (await client.call("ListSettings", ListSettingsRequest())).state_version < JOBS_SINCE:
+        raise CommandFailed("--dead-letters and --job-defaults need release 0.8.0 on all members")
+    request = pb.ConfigureQueueRequest(
+        name=arguments.name, dead_letters=arguments.dead_letters, job_defaults=arguments.job_defaults
+    )
+    queue: pb.Queue = (await client.call("Queues.ConfigureQueue", request)).queue
+    return queue
 
 
 def _print_ack_preconditions(options: QueueOptions, *declared: str) -> None:

@@ -1,4 +1,4 @@
-// Where the effective options of a queue come from. It is shown only if a policy matches the queue.
+// Where the effective options of a queue come from. It is shown only for a queue with a policy or job defaults.
 import { link } from "./address.js";
 import { h, put, table } from "./dom.js";
 import { describeOptions } from "./options.js";
@@ -25,7 +25,7 @@ export function sourceTable() {
 
   function draw(queue) {
     const { policy, operator_policy: operator, options, effective_options: effective, option_sources: sources } = queue;
-    section.hidden = !(policy || operator);
+    section.hidden = !(policy || operator || queue.job_defaults);
     const state = JSON.stringify([policy, operator, options, effective]);
     if (!effective || state === drawn) return;
     drawn = state;
@@ -39,7 +39,7 @@ export function sourceTable() {
         "tr",
         h("td", label),
         h("td.text", text),
-        h("td.text", name in sources ? `${sources[name]} ${names[sources[name]]}` : "the queue"),
+        h("td.text", name in sources ? `${sources[name]} ${names[sources[name]] ?? ""}`.trim() : "the queue"),
         h("td.text", name in sources ? own[i][2] : "–"),
       );
     put(rows, describeOptions(effective).map(drawRow));

@@ -159,10 +159,10 @@ def delivered_properties(stored: bytes) -> bytes:
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
-def add_group_header(properties: bytes, group: str) -> bytes:
-    """Add the header with the group of a message that was published over another protocol."""
+def add_header(properties: bytes, name: str, value: str | bool) -> bytes:
+    """Add a header to encoded properties. The others stay byte-identical."""
     values = split_properties(properties)
-    entries = split_table(values.get("headers", b"")) | {GROUP_HEADER: encode_table({GROUP_HEADER: group})}
+    entries = split_table(values.get("headers", b"")) | {name: encode_table({name: value})}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 

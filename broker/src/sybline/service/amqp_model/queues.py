@@ -5,6 +5,7 @@ A declaration or binding that changes nothing is not written to the log, and any
 
 from sybline import limits
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import JOB_DEFAULTS_ARGUMENT
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
@@ -131,6 +132,10 @@ class QueueMethods:
         client.check_exclusive_owner(name)
         if not method.passive:
             self._check_redeclaration(queue, method)
+        elif method.arguments.get(JOB_DEFAULTS_ARGUMENT):
+            reply = await client.queue_declarations().set_job_defaults(name, enabled=True)
+            if isinstance(reply, Rejected):
+                raise client.error(reply)
         await client.queue_declarations().reset_idle_expiry(queue)
 
     def _check_regex_permissions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:

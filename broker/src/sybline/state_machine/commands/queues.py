@@ -13,7 +13,7 @@ from sybline.state_machine.declared.stored_options import (
     StoredOptions,
     min_version_for_options,
 )
-from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS
+from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS, JOB_DEFAULTS
 
 
 class DeclareQueue(Command, frozen=True, tag=16):
@@ -158,6 +158,23 @@ class ConfigureQueue(Command, frozen=True, tag=23):
 OptionChanges: TypeAlias = tuple[tuple[str, bool | int | str], ...]  # By the names in `queue_options`.
 
 
+class AddDeadLetterQueue(Command, frozen=True, tag=200):
+    """Give an existing queue its own dead-letter queue (Q-10)."""
+
+    caller: Caller
+    queue: str
+    since = JOB_DEFAULTS
+
+
+class SetJobDefaults(Command, frozen=True, tag=201):
+    """Turn a queue's job defaults on or off (Q-10)."""
+
+    caller: Caller
+    queue: str
+    enabled: bool
+    since = JOB_DEFAULTS
+
+
 class ChangeQueue(Command, frozen=True, tag=27):
     """Change some options of flow control or unique jobs, whatever the queue's other options are (F-21)."""
 
@@ -216,6 +233,8 @@ QueueCommand: TypeAlias = (
     | Unbind
     | SetQueueAccess
     | ConfigureQueue
+    | AddDeadLetterQueue
+    | SetJobDefaults
     | ChangeQueue
     | ChangeGroups
     | SetQueueOwner

@@ -34,6 +34,17 @@ _CREATE: Final = Action.CREATE_QUEUE
 _BIND: Final = Action.ADD_ROUTING_KEY
 
 
+class CreateDeadLetterQueue(Struct):
+    """The permission check for creating the dead-letter queue of a queue. A role for that queue covers it."""
+
+    queue: str
+
+    def check(self, who: Subject) -> Verdict:
+        if who.role_allows(_CREATE, self.queue):
+            return None
+        return who.check(_CREATE, self.queue + limits.DEAD_LETTER_SUFFIX)
+
+
 class DefineQueue(Struct):
     """The permission check for creating or changing a queue. An unchanged dead-letter target is not checked again."""
 
@@ -45,8 +56,8 @@ class DefineQueue(Struct):
             return self._check_options(who, command.queue)
         name, key = command.name, command.routing_key
         rejected = self._check_options(who, name)
-        if command.dead_letter and not who.role_allows(_CREATE, name):  # A role covers it.
-            rejected = rejected or who.check(_CREATE, name + limits.DEAD_LETTER_SUFFIX)
+        if command.dead_letter:
+            rejected = rejected or CreateDeadLetterQueue(name).check(who)
         # CreateQueue implies the first binding, but must not get around a deny that names the key.
         may_bind = who.role_allows(_BIND, key) or (who.role_allows(_CREATE, key) and not who.role_denies(_BIND, key))
         needs = required_permissions(_CREATE, name) if key == name else permissions_to_bind(key, name)

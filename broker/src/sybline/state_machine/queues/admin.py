@@ -13,6 +13,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     Bind,
+    Caller,
     ConfigureQueue,
     DeclareQueue,
     DeleteQueue,
@@ -62,14 +63,20 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     if command.dead_letter and letters is not None and letters.dead_letter_of != command.name:
         return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
     added = 1 + (command.dead_letter and letters is None)
-    if (rejected := shares.QUEUES.check(state, command.caller, added)) is not None:
-        return rejected
-    if (most := vhost.settings.max_queues) is not None and len(vhost.queues) + added > most:
-        return Rejected(Reason.LIMIT, "queues of the virtual host", (most,))
-    rejected = _check_binding_limits(state, command)
+    rejected = check_queue_limits(state, command.caller, added) or _check_binding_limits(state, command)
     if rejected is not None:
         return rejected
     return lambda: _create_queue(state, command, declared)
+
+
+def check_queue_limits(state: State, caller: Caller, added: int) -> Rejected | None:
+    """Return the rejection if the caller's virtual host has no room for this many further queues, or else None."""
+    if (rejected := shares.QUEUES.check(state, caller, added)) is not None:
+        return rejected
+    vhost = state.vhost_of(caller)
+    if (most := vhost.settings.max_queues) is not None and len(vhost.queues) + added > most:
+        return Rejected(Reason.LIMIT, "queues of the virtual host", (most,))
+    return None
 
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:

@@ -11,7 +11,7 @@ from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.consumer_timeout import resolve_timeout_ms
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import StoredOptions
-from sybline.state_machine.queues import flow_control
+from sybline.state_machine.queues import flow_control, job_defaults
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
@@ -78,13 +78,16 @@ def derive_effective_options(declared: Declared, matched: PolicyMatch) -> Stored
 
 
 def policy_sources_by_option(queue: Queue) -> dict[str, str]:
-    """Map each option that a policy has changed to its source: "policy" or "operator policy"."""
+    """Map each option that is not the queue's own to its source: "policy", "operator policy" or "job defaults"."""
     stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
     own, by_policy, effective = (queue.declared.options_under_policy(each.definition()) for each in stages)
     changed = (name for name, value in effective.items() if value != own[name])
     sources = {name: "policy" if effective[name] == by_policy[name] else "operator policy" for name in changed}
     if consumer_timeout_ms(queue, queue.policies) != consumer_timeout_ms(queue, NO_MATCH):
         sources["consumer_timeout_ms"] = "policy"
+    if queue.has_job_defaults:
+        filled = StoredOptions(queue.config, queue.options).by_name()
+        sources |= {name: job_defaults.SOURCE for name, value in filled.items() if value != effective[name]}
     return sources
 
 
@@ -104,11 +107,14 @@ def _apply_options(
     is_new: bool = False,
 ) -> None:
     queue.mark_dirty()
-    queue.declared, queue.policies, (config, features) = declared, matched, derive_effective_options(declared, matched)
+    queue.declared, queue.policies, derived = declared, matched, derive_effective_options(declared, matched)
+    config, features = job_defaults.fill_in(state, queue, derived) if queue.has_job_defaults else derived
+    if has_new_target := config.dead_letter != queue.config.dead_letter:
+        job_defaults.link_dead_letter_queue(state, queue, is_used=config.dead_letter)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config if queue.history is None else queue.history.effective_limits(config)
-    if features != queue.options or not config.size:
+    if features != queue.options or not config.size or has_new_target:
         if (
             state.version >= versions.ORIGINAL_ROUTING_KEYS
             and features.keeps_routing_keys

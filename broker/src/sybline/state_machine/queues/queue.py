@@ -74,6 +74,7 @@ class Queue(QueueMessages):
         "declared",
         "deleted",
         "found_keys",
+        "has_job_defaults",
         "is_plain",
         "key",
         "keys",
@@ -110,6 +111,7 @@ class Queue(QueueMessages):
         self.key = queue_key(vhost, name)
         self.declared = declared
         self.policies = NO_MATCH
+        self.has_job_defaults = False  # See `job_defaults.py`.
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.is_stream:
             self.history = StreamHistory()

@@ -89,6 +89,7 @@ class QueuePage(Stored, frozen=True):
     group_limits: GroupLimitsPages | None = None
     error_trimming: Trimming | None = None
     unique_rules: tuple[_PageNumbers, ...] = ()
+    has_job_defaults: bool = False
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -105,6 +106,7 @@ class QueuePage(Stored, frozen=True):
         "unique_rules": versions.OWN_UNIQUE_RULES,
         "group_limits": versions.GROUP_LIMITS,
         "error_trimming": versions.ERROR_BUDGET,
+        "has_job_defaults": versions.JOB_DEFAULTS,
     }
 
 
@@ -156,6 +158,7 @@ class PagedQueue(Queue):
             throttle=self.throttle,
             turns=None if self.turns is None else self.turns.add_to_checkpoint(capture),
             vhost=self.vhost,
+            has_job_defaults=self.has_job_defaults,
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
@@ -177,6 +180,7 @@ class PagedQueue(Queue):
         queue = cls(saved.number, saved.name, _decode_declared(saved), saved.dead_letter_of, saved.vhost)
         queue.config, queue.surplus, queue.deleted = saved.config, saved.surplus, saved.deleted
         queue.set_options(saved.features)
+        queue.has_job_defaults = saved.has_job_defaults
         if saved.policies is not None:
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
@@ -299,7 +303,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.history is None else queue.history.dump(expand)),
         *(() if queue.throttle is None else (queue.throttle,)),
         *(() if queue.turns is None else queue.turns.dump(expand)),
-        *filter(None, (queue.deleted,)),
+        *filter(None, (queue.deleted, queue.has_job_defaults)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),

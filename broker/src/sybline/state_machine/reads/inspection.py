@@ -37,8 +37,13 @@ class InspectionReads:
         """Return the definition of an existing queue."""
         return self._state.queues[queue].declared.definition
 
+    def job_attempts(self, queue: QueueKey) -> int:
+        """Return the attempt limit of a queue with job defaults, or 0 if it lacks either."""
+        found = self._state.queues.get(queue)
+        return max(0, found.config.retry_limit) if found is not None and found.has_job_defaults else 0
+
     def option_sources(self, queue: QueueKey) -> dict[str, str]:
-        """Map each option of a queue that a policy has changed to its source: "policy" or "operator policy"."""
+        """Map each option that is not the queue's own to its source, such as "policy"."""
         return options.policy_sources_by_option(self._state.queues[queue])
 
     def access_list(self, queue: QueueKey) -> AccessList | None:

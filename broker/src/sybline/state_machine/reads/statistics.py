@@ -70,6 +70,7 @@ class QueueStats(Struct, frozen=True):
     dead_letters_held: int = 0  # the messages, in any state, that it has received as dead letters
     vhost: int = DEFAULT_VHOST
     policies: PolicyMatch = NO_MATCH
+    has_job_defaults: bool = False
     retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
     stream: StreamStats | None = None
     throttle: Throttle | None = None
@@ -82,6 +83,11 @@ class QueueStats(Struct, frozen=True):
     @property
     def key(self) -> QueueKey:
         return queue_key(self.vhost, self.name)
+
+    @property
+    def has_default_dead_letter_queue(self) -> bool:
+        """Whether it has its dead-letter queue only through the job defaults."""
+        return bool(self.dead_letters) and not self.declared.own.config.dead_letter
 
     @property
     def effective_options(self) -> StoredOptions:
@@ -193,6 +199,7 @@ def _stats(queue: Queue) -> QueueStats:
         error_text_bytes=0 if queue.errors is None else queue.errors.memory_bytes,
         trimmed_error_texts=queue.errors.trimming.texts if queue.errors and queue.errors.trimming else 0,
         excluded_bytes=queue.excluded_bytes,
+        has_job_defaults=queue.has_job_defaults,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,
         retained=queue.retained,

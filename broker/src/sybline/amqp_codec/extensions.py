@@ -1,0 +1,15 @@
+"""The names of Sybline's extensions for job frameworks. They use only standard frames, so any client can send them."""
+
+from typing import Final
+
+JOBS_CAPABILITY: Final = "sybline.jobs"  # In connection.start: the cluster has everything below.
+JOB_DEFAULTS_ARGUMENT: Final = "x-sybline-job-defaults"  # Of a passive queue.declare.
+ERROR_QUEUE: Final = "amq.sybline.error"  # Declaring it sets the error text of a delivery's nack or reject.
+LAST_ATTEMPT_HEADER: Final = "x-last-attempt"  # Of a delivery that another nack would dead-letter.
+RETURN_DUPLICATE_HEADER: Final = "x-return-duplicate"  # Of a publish that wants a basic.return if it is dropped.
+DUPLICATE_TEXT: Final = "DUPLICATE"  # The reply text of that return.
+
+
+def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:
+    """Return the arguments with which to declare ERROR_QUEUE."""
+    return {"delivery-tag": delivery_tag, "error": error}

@@ -1,0 +1,43 @@
+"""What `setup` needs from a channel of the transport `sybline://`; see `links.py`."""
+
+from collections.abc import Callable
+from typing import Any
+
+from sybline.celery.fetching import call
+from sybline.celery.leases import Lease
+from sybline.client.declarations import JOBS_SINCE
+from sybline.job_support import TOO_OLD, UnsupportedBrokerError
+from sybline.v1 import admin_pb2, queues_pb2
+
+
+class GrpcLink:
+    """The link of one connection."""
+
+    def __init__(self) -> None:
+        self._is_checked = False
+
+    def check_broker(self, channel: Any) -> None:
+        if self._is_checked:
+            return
+        with channel.connection.shared.use_client() as broker:
+            if call(broker, "ListSettings", admin_pb2.ListSettingsRequest()).state_version < JOBS_SINCE:
+                raise UnsupportedBrokerError(TOO_OLD)
+        self._is_checked = True
+
+    def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
+        publisher = channel.connection.publisher
+        before: int = publisher.duplicates
+        send()
+        return bool(publisher.duplicates > before)
+
+    def set_job_defaults(self, channel: Any, queue: str) -> None:
+        with channel.connection.shared.use_client() as broker:
+            call(broker, "Queues.ConfigureQueue", queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True))
+
+    def set_error_text(self, message: Any, error: str) -> None:
+        if isinstance(lease := message.channel.unacked.get(message.delivery_tag), Lease):
+            lease.error = error
+
+    def is_last_attempt(self, message: Any) -> bool:
+        lease = message.channel.unacked.get(message.delivery_tag)
+        return isinstance(lease, Lease) and 0 < lease.subscription.max_attempts <= lease.message.failures + 1

@@ -1,0 +1,89 @@
+"""What `setup` needs from a kombu channel, for each transport. Only that of `sybline://` imports gRPC."""
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from kombu.exceptions import InconsistencyError
+
+from sybline.amqp_codec import extensions
+from sybline.job_support import UnsupportedBrokerError, check_amqp_server
+
+
+class BrokerLink(Protocol):
+    """The operations that kombu's interface lacks."""
+
+    def check_broker(self, channel: Any) -> None:
+        """Raise UnsupportedBrokerError if the broker is too old, or another product."""
+
+    def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
+        """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
+
+    def set_job_defaults(self, channel: Any, queue: str) -> None:
+        """Give a queue the job defaults, or raise one of the transport's channel errors."""
+
+    def set_error_text(self, message: Any, error: str) -> None:
+        """Set the error text for the reject that follows, without waiting."""
+
+    def is_last_attempt(self, message: Any) -> bool:
+        """Return whether requeuing a message would dead-letter it."""
+
+
+class AmqpLink:
+    """The link for `amqp://`."""
+
+    def check_broker(self, channel: Any) -> None:
+        if channel.connection is None:
+            raise ConnectionError("the channel is closed")  # kombu then reconnects.
+        check_amqp_server(channel.connection.server_properties)
+
+    def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
+        client, returned = channel.connection.client, list[str]()
+        # Only channels with tasks get confirms. Events need none, and their confirms can block a gevent worker.
+        if client.transport_options.get("confirm_publish", True):
+            channel.basic_publish = channel.basic_publish_confirm
+
+        def on_return(error: Any, *_: Any) -> None:
+            returned.append(error.reply_text)
+
+        handlers = channel.events["basic_return"]
+        handlers.add(on_return)
+        try:
+            for _ in range(2):
+                send()
+                if returned != ["NO_ROUTE"] or not needs_route:
+                    return extensions.DUPLICATE_TEXT in returned
+                returned.clear()
+                client.declared_entities.clear()  # The queue may have been deleted since its declaration.
+        finally:
+            handlers.discard(on_return)
+        raise InconsistencyError("no queue is bound to the task's exchange and routing key")
+
+    def set_job_defaults(self, channel: Any, queue: str) -> None:
+        channel.queue_declare(queue, passive=True, arguments={extensions.JOB_DEFAULTS_ARGUMENT: True})
+
+    def set_error_text(self, message: Any, error: str) -> None:
+        arguments = extensions.error_arguments(message.delivery_tag, error)
+        message.channel.queue_declare(extensions.ERROR_QUEUE, passive=True, nowait=True, arguments=arguments)
+
+    def is_last_attempt(self, message: Any) -> bool:
+        return bool(message.headers.get(extensions.LAST_ATTEMPT_HEADER))
+
+
+def link_of(connection: Any) -> BrokerLink | None:
+    """Return the link for a kombu connection, or None for `memory://`. This does not connect.
+
+    Raises:
+        UnsupportedBrokerError: it has another transport.
+    """
+    driver = connection.transport.driver_name
+    if driver == "py-amqp":
+        return AmqpLink()
+    if driver == "sybline":
+        link: BrokerLink = connection.transport.link
+        return link
+    if driver == "memory":
+        return None
+    text = (
+        f"sybline.celery.setup needs a broker URL with amqp://, sybline:// or memory://, but the transport is {driver}"
+    )
+    raise UnsupportedBrokerError(text)

@@ -1,0 +1,146 @@
+"""The options `tenant` and `unique` of a job's function, and the headers that follow from them, for any framework."""
+
+import dataclasses
+import hashlib
+import inspect
+import json
+import math
+from collections.abc import Callable, Mapping, Sequence, Set
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import PurePath
+from typing import Any, Final
+from uuid import UUID
+
+from sybline import limits
+from sybline.amqp_codec.properties import UNIQUE_FOR_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.util.durations import to_seconds
+
+OPTION_NAMES: Final = ("tenant", "unique", "unique_until", "unique_for")
+
+
+class JobOptions:
+    """The validated options of one task or actor.
+
+    Raises:
+        ValueError: an option is invalid.
+    """
+
+    def __init__(self, name: str, function: Callable[..., Any], options: Mapping[str, Any]) -> None:
+        self._name = name
+        self._signature = inspect.signature(function)
+        self._tenant = options.get("tenant")
+        if not (self._tenant is None or callable(self._tenant)):
+            self._check_argument("tenant", self._tenant)
+        self._unique = self._read_unique(options.get("unique"))
+        self._rule = self._read_rule(options.get("unique_until"), options.get("unique_for"))
+
+    def _check_argument(self, option: str, value: object) -> None:
+        if not (isinstance(value, str) and value in self._signature.parameters):
+            names = ", ".join(self._signature.parameters) or "it has none"
+            raise ValueError(f"{self._name}: {option} names {value!r}, which is not one of its arguments ({names})")
+
+    def _read_unique(self, value: object) -> tuple[str, ...] | None:
+        """Return the arguments that make up the key, or None if the job is not unique."""
+        if value is None or isinstance(value, bool):
+            return tuple(self._signature.parameters) if value else None
+        names = tuple(value) if isinstance(value, list | tuple | Set) else (value,)
+        for name in names:
+            self._check_argument("unique", name)
+        return tuple(map(str, names))
+
+    def _read_rule(self, until: object, duration: object) -> dict[str, Any]:
+        if self._unique is None and (until, duration) != (None, None):
+            raise ValueError(f"{self._name}: unique_until and unique_for need the option unique")
+        if until not in (None, "ack", "delivery", "none"):
+            raise ValueError(f"{self._name}: unique_until must be 'ack', 'delivery' or 'none', not {until!r}")
+        if duration is None:
+            if until == "none":
+                raise ValueError(f"{self._name}: unique_until='none' needs unique_for")
+            return {UNIQUE_UNTIL_HEADER: until or "ack"}
+        seconds: Any = to_seconds(duration)
+        if type(seconds) not in (int, float) or not 0 < seconds * 1000 <= limits.UNIQUE_FOR_MS_MAX:
+            wanted = f"a duration above 0 and up to {limits.UNIQUE_FOR_MS_MAX // 1000} seconds, such as 90 or '5min'"
+            raise ValueError(f"{self._name}: unique_for must be {wanted}, not {duration!r}")
+        return {UNIQUE_UNTIL_HEADER: until or "ack", UNIQUE_FOR_HEADER: math.ceil(seconds * 1000)}
+
+    def tenant_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Return the tenant of a call, or "" if it has none."""
+        if self._tenant is None:
+            return ""
+        if callable(self._tenant):
+            return read_tenant(self._name, self._tenant(*args, **kwargs))
+        bound = self._signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        return read_tenant(self._name, bound.arguments[self._tenant])
+
+    def unique_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the headers with the unique key of a call and its rule, or none if the job is not unique.
+
+        Arguments at their defaults are left out of the key, so it survives the addition of a parameter.
+        """
+        if self._unique is None:
+            return {}
+        given, parameters = self._signature.bind(*args, **kwargs).arguments, self._signature.parameters
+        try:
+            values = {
+                name: _to_canonical(given[name])
+                for name in self._unique
+                if name in given and not _is_default(given[name], parameters[name].default)
+            }
+        except TypeError as error:
+            raise TypeError(f"{self._name}: {error}; name only the other arguments in the option unique") from None
+        digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:32]
+        return {UNIQUE_KEY_HEADER: f"{self._name}:{digest}", **self._rule}
+
+
+def read_tenant(job: str, value: object) -> str:
+    """Return the name of the group for a tenant's value. None means no tenant."""
+    if isinstance(value, Enum):
+        value = value.value
+    if not isinstance(value, str | int | UUID | None):
+        raise TypeError(f"{job}: a tenant must be a string, an integer or a UUID, not {type(value).__name__}")
+    if len((tenant := "" if value is None else str(value)).encode()) > limits.GROUP_BYTES_MAX:
+        raise ValueError(f"{job}: a tenant can have at most {limits.GROUP_BYTES_MAX} bytes: {tenant!r:.60}")
+    return tenant
+
+
+def is_next_run(key: object, running: Mapping[str, Any]) -> bool:
+    """Return whether the running job, which has these headers, sends itself again while it still holds its key."""
+    return bool(running.get(UNIQUE_UNTIL_HEADER) == "ack" and key == running.get(UNIQUE_KEY_HEADER))
+
+
+def to_delay_ms(job: str, seconds: float) -> int:
+    """Return the value of the header `x-delay`, or raise ValueError if the broker would reject it."""
+    if seconds * 1000 > limits.DELAY_MS_MAX:
+        raise ValueError(f"{job}: a delay can be at most {limits.DELAY_MS_MAX // 1000} seconds, not {seconds:.0f}")
+    return max(0, math.ceil(seconds * 1000))
+
+
+def _is_default(value: object, default: object) -> bool:
+    try:
+        return value is default or _to_canonical(value) == _to_canonical(default)
+    except TypeError:  # The default is a sentinel, or there is none.
+        return False
+
+
+def _to_canonical(value: Any) -> Any:
+    """Return a JSON value that is equal for equal arguments in all processes, which a `repr` or a pickle is not."""
+    if isinstance(value, Enum):
+        return _to_canonical(value.value)
+    if isinstance(value, str | int | float | None):
+        return int(value) if isinstance(value, float) and value.is_integer() else value
+    if isinstance(value, UUID | Decimal | date | time | timedelta | PurePath | bytes):
+        return str(value)
+    if isinstance(value, Mapping):
+        return {str(_to_canonical(key)): _to_canonical(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_to_canonical(each) for each in value]
+    if isinstance(value, Set):
+        return sorted(map(_to_canonical, value), key=json.dumps)
+    if dataclasses.is_dataclass(type(value)):
+        return _to_canonical(dataclasses.asdict(value))
+    if hasattr(type(value), "model_dump"):  # A model of pydantic.
+        return _to_canonical(value.model_dump())
+    raise TypeError(f"a unique key cannot be built from a value of the type {type(value).__name__}")

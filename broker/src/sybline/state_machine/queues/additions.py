@@ -1,0 +1,99 @@
+"""The commands that give a queue in use a dead-letter queue, or the job defaults (Q-10)."""
+
+from typing import Final
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.state_machine.commands import AddDeadLetterQueue, Caller, SetJobDefaults
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.queue_definition import QueueDefinition
+from sybline.state_machine.declared.stored_options import Options
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise, decide
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.topology import CreateDeadLetterQueue
+from sybline.state_machine.queues import admin, job_defaults, options
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.state import State
+
+# Parked dead letters would fill their queue, and unbounded ones the disk. Either would stop the application.
+_BOUNDED: Final[Options] = {
+    "max_messages": limits.JOB_DEAD_LETTERS,
+    "max_bytes": limits.JOB_DEAD_LETTER_BYTES,
+    "overflow": "drop_oldest",
+}
+
+
+def decide_add_dead_letter_queue(state: State, meta: Meta, command: AddDeadLetterQueue) -> Decision:
+    """Handle AddDeadLetterQueue. The queue's original declaration stays valid (Q-9)."""
+    if isinstance(queue := _find_queue(state, command, "dead_letters"), Rejected):
+        return queue
+    has = options.upgrade_declaration(state, queue.declared)
+    if has.definition.dead_letters:
+        return Done(changed=False)
+    if has.own.features.routes_dead_letters:  # The member has checked that, so it was set meanwhile.
+        return Rejected(Reason.OPTIONS_CHANGED, queue.name)
+    is_missing = job_defaults.find_dead_letter_queue(state, queue) is None
+    if is_missing and (rejected := _check_creation(state, command.caller, queue)) is not None:
+        return rejected
+    declared = Declared.of(structs.replace(has.definition, dead_letters=True), has.original)
+
+    def change() -> AnyReply:
+        if is_missing:
+            config = has.own.config
+            _create(state, queue, {"max_messages": max(1, config.size), "max_bytes": config.max_bytes})
+        options.redefine_queue(state, queue, declared, command.caller)
+        return Done()
+
+    return change
+
+
+def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -> Decision:
+    """Handle SetJobDefaults, which creates the dead-letter queue if dead letters have no target."""
+    if isinstance(queue := _find_queue(state, command, "job defaults"), Rejected):
+        return queue
+    lacks_target = command.enabled and not queue.has_dead_letter_target
+    if queue.has_job_defaults == command.enabled and not lacks_target:
+        return Done(changed=False)
+    is_missing = lacks_target and job_defaults.find_dead_letter_queue(state, queue) is None
+    if is_missing and (rejected := _check_creation(state, command.caller, queue)) is not None:
+        return rejected
+
+    def change() -> AnyReply:
+        if is_missing:
+            _create(state, queue, _BOUNDED)
+        queue.mark_dirty()
+        queue.has_job_defaults = command.enabled
+        options.redefine_queue(state, queue, options.upgrade_declaration(state, queue.declared), command.caller)
+        return Done()
+
+    return change
+
+
+def _find_queue(state: State, command: AddDeadLetterQueue | SetJobDefaults, wanted: str) -> Queue | Rejected:
+    if (rejected := authorise(state, command.caller, Action.CREATE_QUEUE, (command.queue,))) is not None:
+        return rejected
+    queue = state.find_queue(command.caller, command.queue)
+    if queue is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    if queue.history is not None:
+        return Rejected(Reason.NOT_FOR_STREAMS, queue.name, (wanted,))
+    if queue.dead_letter_of:
+        return Rejected(Reason.NOT_FOR_DEAD_LETTERS, queue.name, (wanted,))
+    return queue
+
+
+def _check_creation(state: State, caller: Caller, queue: Queue) -> Rejected | None:
+    if (rejected := decide(state, caller, CreateDeadLetterQueue(queue.name))) is not None:
+        return rejected
+    if (name := queue.name + limits.DEAD_LETTER_SUFFIX) in state.vhosts[queue.vhost].queues:
+        return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, name)
+    return admin.check_queue_limits(state, caller, 1)
+
+
+def _create(state: State, queue: Queue, own: Options) -> None:
+    declared = Declared.of(QueueDefinition().with_options(own))
+    letters = state.add_queue(queue.vhost, queue.name + limits.DEAD_LETTER_SUFFIX, declared, dead_letter_of=queue.name)
+    letters.consumers = queue.consumers  # Dead letters have the content of its messages.

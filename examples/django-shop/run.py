@@ -1,0 +1,56 @@
+"""Starts a broker, two workers and customers, until Ctrl-C. Arguments are passed to `sybline dev`."""
+
+import itertools
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import django
+from django.core.management import call_command
+
+
+def start(stack: ExitStack, *command: str, **options: Any) -> subprocess.Popen[bytes]:
+    """Run a module in its own session, so that Ctrl-C stops the workers before the broker."""
+    here = Path(__file__).parent
+    process = subprocess.Popen([sys.executable, "-m", *command], cwd=here, start_new_session=True, **options)
+    stack.enter_context(process)
+    stack.callback(process.terminate)
+    return process
+
+
+def place_orders() -> None:
+    """Place an order each second, and a large merchant's burst each minute."""
+    from shop.orders import place_order  # Django must be set up first.
+
+    for second in itertools.count():
+        if second % 60 == 0:
+            for _ in range(300):
+                place_order("megastore")
+        place_order(random.choice(["bakery", "florist", "bookshop"]))
+        time.sleep(1)
+
+
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as data, ExitStack() as running:
+    flags = ("--members=1", "--output=json", f"--data-dir={data}/broker", *sys.argv[1:])
+    if not (line := start(running, "sybline", "dev", *flags, stdout=subprocess.PIPE).stdout.readline()):
+        sys.exit("The broker did not start.")
+    broker = json.loads(line)
+    os.environ.update(AMQP_URL=broker["amqp"], SHOP_DATABASE=f"{data}/shop.db", DJANGO_SETTINGS_MODULE="shop.settings")
+    django.setup()
+    call_command("migrate", run_syncdb=True, verbosity=0)
+    for name in ("one", "two"):
+        start(running, "celery", "-q", "-A", "shop", "worker", "-c", "2", "-n", name, "-f", f"{data}/{name}.log")
+    login = urlsplit(broker["amqp"])
+    print(f"Open {broker['console']} as {login.username}, with the password {unquote(login.password)}", flush=True)
+    print(f"Look at the queues shop and shop-dlq. The workers' logs are in {data}. Ctrl-C removes everything.")
+    place_orders()

@@ -1,0 +1,10 @@
+"""Django's settings. `run.py` sets the two variables."""
+
+import os
+
+INSTALLED_APPS = ["shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"]}}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+
+CELERY_BROKER_URL = os.environ["AMQP_URL"]
+CELERY_TASK_DEFAULT_QUEUE = "shop"

@@ -1,0 +1,30 @@
+"""The shop's background jobs."""
+
+import random
+import time
+
+from celery import shared_task
+
+from shop.models import Order
+
+
+@shared_task(tenant="merchant")
+def charge(merchant: str, order: int) -> None:
+    """Take the payment of an order."""
+    time.sleep(0.3)
+    Order.objects.filter(pk=order).update(is_paid=True)
+    send_invoice.delay(order)  # It inherits the tenant.
+    update_report.apply_async([merchant], countdown=10)
+
+
+@shared_task(autoretry_for=(ConnectionError,), max_retries=1, default_retry_delay=2)
+def send_invoice(order: int) -> None:
+    """Mail an invoice. Some fail twice, and become dead letters."""
+    if random.random() < 0.3:
+        raise ConnectionError("the mail server is down")
+
+
+@shared_task(unique=True, unique_until="delivery")
+def update_report(merchant: str) -> int:
+    """Count a merchant's paid orders, once for a whole burst of them."""
+    return Order.objects.filter(merchant=merchant, is_paid=True).count()

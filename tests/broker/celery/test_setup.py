@@ -1,0 +1,129 @@
+"""`sybline.celery.setup` without a worker. tests/integration/jobs has real ones."""
+
+import asyncio
+from datetime import UTC, datetime, timedelta, timezone
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+from celery import Celery
+from celery.exceptions import TaskRevokedError
+
+from sybline.celery import setup
+from sybline.celery.application import StartChecks
+from sybline.job_options import JobOptions
+from sybline.job_support import UnsupportedBrokerError, check_amqp_server
+from tests.support.amqp import Amqp, serving_amqp
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.waiting import HANG_S, wall_clock_s
+
+
+def sync(account, full=False, **more):
+    return account
+
+
+def new_app(url: str = "memory://", **settings: Any) -> Any:
+    app = Celery(broker=url, set_as_current=False, **settings)
+    setup(app)
+    return app
+
+
+def url_of(amqp: Amqp, scheme: str = "amqp") -> str:
+    address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
+    return f"{scheme}://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}"
+
+
+def start(app: Any) -> None:
+    worker = SimpleNamespace(app=app, prefetch_multiplier=app.conf.worker_prefetch_multiplier)
+    StartChecks(worker).create(worker)
+
+
+@pytest.mark.parametrize(
+    ("name", "namespace"), [("task_acks_late", None), ("CELERY_TASK_ACKS_LATE", "CELERY"), ("CELERY_ACKS_LATE", None)]
+)
+def test_setting_that_loads_late_wins_and_is_named(name: str, namespace: str | None, caplog) -> None:
+    app = new_app()
+    assert not app.configured
+    app.config_from_object({name: False}, namespace=namespace)
+    task = app.task(sync, shared=False)
+    start(app)
+    assert (task.acks_late, task.reject_on_worker_lost) == (False, True)
+    assert ["acks_late is off" in each for each in caplog.messages] == [True]
+    assert not Celery(set_as_current=False).conf.task_reject_on_worker_lost
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"tenant": "acount"}, "not one of its arguments"),
+        ({"unique": ["account", 3]}, "not one of its arguments"),
+        ({"unique_for": 5}, "need the option unique"),
+        ({"unique": True, "unique_for": "soon"}, "must be a duration"),
+        ({"unique": True, "unique_until": "done"}, "must be 'ack'"),
+        ({"uniqe": True}, "did you mean unique"),
+    ],
+)
+def test_wrong_option_stops_the_worker(options: dict[str, Any], text: str) -> None:
+    (app := new_app()).task(sync, shared=False, **options)
+    with pytest.raises(ValueError, match=text):
+        start(app)
+
+
+def test_equal_calls_have_one_key() -> None:
+    key = JobOptions("sync", sync, {"unique": True}).unique_headers
+    assert key([1], {}) == key([], {"full": False, "account": 1}) == key([1.0, False], {})
+    assert key([(1, 2)], {"a": 1, "b": {8, 0}}) == key([[1, 2]], {"b": {0, 8}, "a": 1})
+    assert key([1], {}) not in (key([2], {}), key(["1"], {}), key([1, True], {}), key([1], {"a": None}))
+    named = JobOptions("sync", sync, {"unique": "account"}).unique_headers
+    assert named([1, object()], {}) == named([1], {})
+    with pytest.raises(TypeError, match="of the type object"):
+        key([object()], {})
+
+
+def test_eager_mode_and_the_memory_transport_work() -> None:
+    eager = new_app(task_always_eager=True).task(sync, shared=False, tenant="account", unique=True)
+    assert ((result := eager.delay(7)).get(), result.is_duplicate) == (7, False)
+    app = new_app(task_default_queue="in-memory")
+    app.task(sync, shared=False, unique=True).apply_async([7], countdown=5)
+    with app.connection() as connection:
+        assert connection.default_channel.basic_get("in-memory", no_ack=True).headers["eta"]
+
+
+def test_another_broker_is_an_error() -> None:
+    with pytest.raises(UnsupportedBrokerError, match="the transport is filesystem"):
+        start(new_app("filesystem://"))
+    with pytest.raises(UnsupportedBrokerError, match="its broker is RabbitMQ"):
+        check_amqp_server({"product": "RabbitMQ"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+async def test_old_cluster_is_an_error(scheme: str) -> None:
+    def program(app: Any) -> None:
+        with app.connection() as connection, pytest.raises(UnsupportedBrokerError, match=r"0\.8\.0"):
+            app.send_task("sync", connection=connection)
+
+    async with serving_amqp(version=7) as amqp:
+        await asyncio.to_thread(program, new_app(url_of(amqp, scheme)))
+
+
+@pytest.mark.slow
+async def test_sender_recreates_a_deleted_queue_delays_in_any_zone_and_ends_a_duplicate_s_wait() -> None:
+    def program(app: Any) -> None:
+        task = app.task(sync, shared=False, unique=True)
+        task.delay(0)
+        with app.connection() as connection:
+            connection.default_channel.queue_delete("celery")
+        soon = datetime.fromtimestamp(wall_clock_s() + 600, UTC)
+        for number, eta in enumerate((soon.replace(tzinfo=None), soon.astimezone(timezone(timedelta(hours=-9))))):
+            assert not task.apply_async([number], eta=eta).is_duplicate
+        with pytest.raises(TaskRevokedError, match="duplicate"):
+            task.delay(1).get(timeout=HANG_S)
+        app.backend.result_consumer.stop()
+        app.producer_pool.force_close_all()
+        app.pool.force_close_all()
+
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program, new_app(url_of(amqp), backend="rpc://"))
+        assert amqp.api.log.machine.queue("celery").scheduled == 2

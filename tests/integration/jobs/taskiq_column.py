@@ -1,0 +1,21 @@
+"""The column of taskiq in docs/jobs.md, with a real worker. `make test-jobs` installs taskiq and runs this."""
+
+from pathlib import Path
+
+from tests.support.cluster import ROOT
+from tests.support.job_apps import serving_jobs
+from tests.support.transcripts import read_blocks
+
+
+async def test_unique_task_has_a_tenant_and_keeps_its_retries(tmp_path: Path) -> None:
+    [middleware] = (each for each in read_blocks(ROOT / "docs/jobs.md") if each.title)
+    (tmp_path / middleware.title).write_text(middleware.text)
+    async with serving_jobs(tmp_path, "taskiq_app") as (app, broker, _):
+        await app.run("import asyncio; asyncio.run(send())")
+        await broker.update_group("taskiq", "acme", paused=True)
+        assert ((info := await broker.queue_info("taskiq")).ready, info.blocked) == (1, 1)
+        await broker.update_group("taskiq", "acme", paused=False)
+        app.start_worker("taskiq", "worker", "taskiq_app:broker", "--workers", "1")
+        await app.wait_until_empty(broker, "taskiq")
+        assert len(app.notes("start")) == 3
+        assert not (await broker.queue_info("taskiq.dead_letter")).ready
