@@ -67,6 +67,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]
         headers = self._unique_headers(message)
         if headers and self._is_part_of_job(message, headers[UNIQUE_KEY_HEADER]):
             headers[UNIQUE_RETRY_HEADER] = True
+        own = self._job_options.get(message.actor_name)
+        if own is not None and own.debounce_s and not self._is_part_of_job(message, ""):
+            headers = own.debounce_headers(message.args, message.kwargs)
+            headers[DELAY_HEADER] = to_delay_ms(message.actor_name, own.debounce_s if delay is None else 0)
         if tenant := self._tenant_of(message):
             headers[GROUP_HEADER] = tenant
             message = message.copy(options={"tenant": tenant})  # Workers do not see headers.

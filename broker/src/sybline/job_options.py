@@ -1,4 +1,4 @@
-"""The options `tenant` and `unique` of a job's function, and the headers that follow from them, for any framework."""
+"""The options `tenant`, `unique` and `debounce` of a job's function, and their headers, for any framework."""
 
 import dataclasses
 import hashlib
@@ -14,10 +14,15 @@ from typing import Any, Final
 from uuid import UUID
 
 from sybline import limits
-from sybline.amqp_codec.properties import UNIQUE_FOR_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.amqp_codec.properties import (
+    UNIQUE_FOR_HEADER,
+    UNIQUE_KEY_HEADER,
+    UNIQUE_REPLACE_HEADER,
+    UNIQUE_UNTIL_HEADER,
+)
 from sybline.util.durations import to_seconds
 
-OPTION_NAMES: Final = ("tenant", "unique", "unique_until", "unique_for")
+OPTION_NAMES: Final = ("tenant", "unique", "unique_until", "unique_for", "debounce")
 
 
 class JobOptions:
@@ -33,13 +38,29 @@ class JobOptions:
         self._tenant = options.get("tenant")
         if not (self._tenant is None or callable(self._tenant)):
             self._check_argument("tenant", self._tenant)
-        self._unique = self._read_unique(options.get("unique"))
+        self.debounce_s = self._read_debounce(options)
+        unique = options.get("unique")
+        self._unique = self._read_unique(True if self.debounce_s and unique is None else unique)
         self._rule = self._read_rule(options.get("unique_until"), options.get("unique_for"))
 
     def _check_argument(self, option: str, value: object) -> None:
         if not (isinstance(value, str) and value in self._signature.parameters):
             names = ", ".join(self._signature.parameters) or "it has none"
             raise ValueError(f"{self._name}: {option} names {value!r}, which is not one of its arguments ({names})")
+
+    def _read_seconds(self, option: str, duration: object, most_ms: int) -> float:
+        seconds: Any = to_seconds(duration)
+        if type(seconds) not in (int, float) or not 0 < seconds * 1000 <= most_ms:
+            wanted = f"a duration above 0 and up to {most_ms // 1000} seconds, such as 90 or '5min'"
+            raise ValueError(f"{self._name}: {option} must be {wanted}, not {duration!r}")
+        return float(seconds)
+
+    def _read_debounce(self, options: Mapping[str, Any]) -> float:
+        if options.get("debounce") is None:
+            return 0.0
+        if options.get("unique") is False or (options.get("unique_until"), options.get("unique_for")) != (None, None):
+            raise ValueError(f"{self._name}: debounce cannot be used with unique=False, unique_until or unique_for")
+        return self._read_seconds("debounce", options["debounce"], limits.DELAY_MS_MAX)
 
     def _read_unique(self, value: object) -> tuple[str, ...] | None:
         """Return the arguments that make up the key, or None if the job is not unique."""
@@ -59,10 +80,7 @@ class JobOptions:
             if until == "none":
                 raise ValueError(f"{self._name}: unique_until='none' needs unique_for")
             return {UNIQUE_UNTIL_HEADER: until or "ack"}
-        seconds: Any = to_seconds(duration)
-        if type(seconds) not in (int, float) or not 0 < seconds * 1000 <= limits.UNIQUE_FOR_MS_MAX:
-            wanted = f"a duration above 0 and up to {limits.UNIQUE_FOR_MS_MAX // 1000} seconds, such as 90 or '5min'"
-            raise ValueError(f"{self._name}: unique_for must be {wanted}, not {duration!r}")
+        seconds = self._read_seconds("unique_for", duration, limits.UNIQUE_FOR_MS_MAX)
         return {UNIQUE_UNTIL_HEADER: until or "ack", UNIQUE_FOR_HEADER: math.ceil(seconds * 1000)}
 
     def tenant_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
@@ -76,12 +94,19 @@ class JobOptions:
         return read_tenant(self._name, bound.arguments[self._tenant])
 
     def unique_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the headers with the unique key of a call and its rule, or none if the job is not unique.
-
-        Arguments at their defaults are left out of the key, so it survives the addition of a parameter.
-        """
-        if self._unique is None:
+        """Return the headers with the unique key of a call and its rule, or none if the job is not unique."""
+        if self._unique is None or self.debounce_s:
             return {}
+        return {UNIQUE_KEY_HEADER: self._key_of(args, kwargs), **self._rule}
+
+    def debounce_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the headers of a debounced call. A call that other jobs wait for must not get them."""
+        key = self._key_of(args, kwargs)
+        return {UNIQUE_KEY_HEADER: key, UNIQUE_UNTIL_HEADER: "delivery", UNIQUE_REPLACE_HEADER: True}
+
+    def _key_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Arguments at their defaults are left out of the key, so it survives the addition of a parameter."""
+        assert self._unique is not None
         given, parameters = self._signature.bind(*args, **kwargs).arguments, self._signature.parameters
         try:
             values = {
@@ -92,7 +117,7 @@ class JobOptions:
         except TypeError as error:
             raise TypeError(f"{self._name}: {error}; name only the other arguments in the option unique") from None
         digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:32]
-        return {UNIQUE_KEY_HEADER: f"{self._name}:{digest}", **self._rule}
+        return f"{self._name}:{digest}"
 
 
 def read_tenant(job: str, value: object) -> str:

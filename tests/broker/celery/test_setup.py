@@ -61,6 +61,8 @@ def test_setting_that_loads_late_wins_and_is_named(name: str, namespace: str | N
         ({"unique_for": 5}, "need the option unique"),
         ({"unique": True, "unique_for": "soon"}, "must be a duration"),
         ({"unique": True, "unique_until": "done"}, "must be 'ack'"),
+        ({"debounce": True}, "debounce must be a duration"),
+        ({"debounce": 5, "unique_for": 5}, "debounce cannot be used with"),
         ({"uniqe": True}, "did you mean unique"),
     ],
 )

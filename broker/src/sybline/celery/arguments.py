@@ -12,6 +12,7 @@ from sybline.amqp_codec.properties import (
     GROUP_HEADER,
     UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
+    UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
@@ -35,6 +36,7 @@ _RULE_OPTIONS: Final = {
     UNIQUE_UNTIL_HEADER: "unique_until",
     UNIQUE_FOR_HEADER: "unique_for",
     UNIQUE_RETRY_HEADER: "unique_retry",
+    UNIQUE_REPLACE_HEADER: "replace",
 }
 _WITHOUT_MEANING: Final = {"x-queue-type", "x-queue-mode"}  # every queue is replicated and on disk
 

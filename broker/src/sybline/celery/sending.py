@@ -51,6 +51,7 @@ class TaskSender:
             given = app.amqp.Producer(connection, auto_declare=False)
         with app.producer_or_acquire(given) as producer:
             if (link := link_of(producer.connection)) is not None:
+                self._debounce(name, options)
                 headers |= self._take_countdown(name, options)
                 if producer.connection.transport_options.get("confirm_publish", True):
                     options["mandatory"] = True
@@ -109,6 +110,19 @@ class TaskSender:
             return self._tenant_of(signature.task, args, signature.kwargs)
         except TypeError:  # The chord adds arguments later. If they are wrong, sending that task raises the error.
             return ""
+
+    def _debounce(self, name: str, options: dict[str, Any]) -> None:
+        """Let a call of a task with `debounce` wait, and replace its predecessor."""
+        own, running = self._find_options(name), self._app.current_worker_task
+        if own is None or not own.debounce_s:
+            return
+        if options.get("group_id") or _is_part_of_job(options, running.request if running else Context()):
+            return
+        for header, value in own.debounce_headers(options.get("args") or (), options.get("kwargs") or {}).items():
+            options["headers"].setdefault(header, value)
+        if options.get("countdown") is None and options.get("eta") is None:
+            options["countdown"] = own.debounce_s
+        options["ignore_result"] = True  # Nothing would end the wait for the result of a replaced call.
 
     def _take_countdown(self, name: str, options: dict[str, Any]) -> dict[str, Any]:
         """Turn a countdown or an eta into headers. Celery would hold the task in a worker, or in its delay queues."""

@@ -51,6 +51,11 @@ def retried(self, name, account=None):
     return behave(self, name)
 
 
+@app.task(bind=True, unique="account", debounce="1h")
+def debounced(self, name, account):
+    return behave(self, name)
+
+
 @shared_task(**OPTIONS)
 def shared(self, name, account=None):
     return behave(self, name)

@@ -17,3 +17,8 @@ def work(name, account=None):
         work.send_with_options(args=("child",), delay=50)
     if name == "child" and not os.path.exists("repaired"):
         raise LookupError("no such account")
+
+
+@dramatiq.actor(queue_name="jobs", unique="account", debounce="1h")
+def debounced(name, account):
+    note("debounced", name)
