@@ -27,6 +27,7 @@ from sybline.auth.cpu_share import CpuShare
 from sybline.errors import HashingOverloaded, NotProposed
 from sybline.state_machine.commands import PasswordHash
 from sybline.util.memory_room import MemoryRoom
+from sybline.util.process import release_free_memory
 
 T = TypeVar("T")
 SCHEME: Final = "scrypt"
@@ -189,6 +190,8 @@ class PasswordHasher:
 
     def _run_with_room(self, function: Callable[[], T], ends_s: float, abandoned: threading.Event) -> T | None:
         """Call a function that hashes once there is memory for it, or return None."""
+        if self._room.spare_bytes() <= 0:  # Below the watermark, nothing else may release what a burst has left.
+            release_free_memory()
         with self._next_in_line:  # Otherwise the thread that has just hashed would always take the room again.
             while True:
                 # Behind another hash it waits for its turn, as it would in the queue.
