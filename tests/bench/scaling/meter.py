@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import sybline
-from tests.bench import machine
 from tests.bench.peers.counted_member import BEGIN, END
+from tests.support import processes
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster, Member
 from tests.support.waiting import wait_for
 
@@ -62,7 +62,7 @@ class Meter:
 
     def cpu_s(self) -> float:
         assert self.member.process is not None
-        return machine.cpu_s(self.member.process.pid)
+        return processes.cpu_s(self.member.process.pid)
 
     @asynccontextmanager
     async def measure(self, messages: int) -> AsyncIterator[Cost]:
