@@ -61,7 +61,7 @@ def member_page() -> str:
     counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
     stream = queue("stream", vhost=1, stream=Mock(is_held=False, messages=0))
     options, groups = QueueFeatures(paused=True, unique_until="ack"), GroupStats(exceptions=1, paused=1, paused_at_ms=1)
-    paused = queue("paused", vhost=1, options=options, throttle=Throttle(), groups=groups)
+    paused = queue("paused", vhost=1, options=options, throttle=Throttle(), groups=groups, unique_keys=1)
     metrics.watch_member(
         Member(TwoVhosts(counted, paused, stream, queue("skipping", options=QueueFeatures(overflow="skip"))))
     )
