@@ -3,6 +3,7 @@
 import pytest
 
 from sybline.console.troubles import find_queue_problems
+from sybline.job_support import explain_missing_defaults
 from sybline.state_machine import commands as c
 from sybline.v1 import queues_pb2 as pb
 from tests.support.cluster import ADMIN
@@ -90,7 +91,8 @@ async def test_consumer_needs_a_permission_only_while_the_defaults_are_missing(a
 
 async def test_queue_with_the_name_of_the_dead_letter_queue_is_not_taken_over(amqp) -> None:
     reply = await (await confirming(amqp, "q", "q-dlq")).ask("queue.declare", **ASKING)
-    assert (reply.name, "q-dlq" in reply["reply_text"]) == ("channel.close", True)
+    advice = explain_missing_defaults("q", "shop", OSError(reply["reply_text"]))
+    assert advice.endswith("sybline queues update q --dead-letter-routing-key q-dlq --vhost shop")
 
 
 async def test_added_dead_letter_queue_keeps_both_declarations_valid(amqp) -> None:

@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, Final
 
+from sybline import limits
 from sybline.amqp_codec.extensions import JOBS_CAPABILITY
 
 TOO_OLD: Final = "this application needs Sybline 0.8.0 or later on all members; see `sybline members list`"
@@ -24,9 +25,11 @@ def check_amqp_server(properties: Mapping[str, Any]) -> None:
 def explain_missing_defaults(queue: str, vhost: str, error: BaseException) -> str:
     """Return the warning of a worker that could not give a queue the job defaults."""
     command = ["sybline", "queues", "update", queue, "--job-defaults"]
+    if f"'{(letters := queue + limits.DEAD_LETTER_SUFFIX)}' exists" in str(error):  # AMQP has no code for this reason.
+        command[-1:] = "--dead-letter-routing-key", letters
     if vhost not in ("", "/"):
         command += "--vhost", vhost
     return (
         f"The queue {queue} did not get the job defaults: {error}. Without them, failed jobs may be deleted, and each "
-        f"tenant may run one job at a time. An administrator can run: {shlex.join(command)}"
+        f"tenant may run one job at a time. Have an administrator run this, and restart a worker: {shlex.join(command)}"
     )

@@ -22,6 +22,7 @@ WORKERS = [("amqp", "prefork"), ("sybline", "gevent"), ("amqp", "gevent"), ("syb
 DUPLICATE = """
 import sys
 first, second = send("plain/success"), plain.delay(account="acme", name="plain/success")
+send_unrunnable()
 print(first.is_duplicate, second.is_duplicate, second.state, "grpc" in sys.modules)
 """
 
@@ -64,7 +65,7 @@ async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, 
                 assert done() == sorted(names(SHAPES, "success"))
                 assert set(Counter(app.notes("start")).values()) == {1}
                 errors = Counter(LookupError=len(SHAPES), TimeLimitExceeded=len(COSTLY_SHAPES))
-                assert await count_errors(cluster) == errors
+                assert await count_errors(cluster) == errors + Counter(NotRegistered=1, ContentDisallowed=1)
                 assert ("plain/exception", "LookupError") in app.notes("errback")
                 queue = (await ask(cluster.addresses[0], "Queues.GetQueue", pb.GetQueueRequest(name="jobs"))).queue
                 assert queue.totals.duplicates == 2

@@ -17,7 +17,9 @@ def options_of(task: Any) -> JobOptions:
         for name in vars(type(task)).keys() - OPTION_NAMES:  # Celery accepts any option.
             if meant := get_close_matches(name, OPTION_NAMES, 1, _MISSPELLING_RATIO):
                 raise ValueError(f"{task.name}: there is no option {name}; did you mean {meant[0]}?")
-        # A plain getattr would turn a function into a method.
+        # A plain getattr would turn every function into a method.
         given = {name: inspect.getattr_static(task, name, None) for name in OPTION_NAMES}
+        if inspect.isfunction(given["tenant"]) and "self" in inspect.signature(given["tenant"]).parameters:
+            given["tenant"] = task.tenant
         _by_task[task] = JobOptions(task.name, task.run, given)
     return _by_task[task]

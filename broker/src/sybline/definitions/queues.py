@@ -185,7 +185,8 @@ def _plan_queue_update(
         has = {**has, "paused": False}
     if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
         raise InvalidDefinitions(
-            f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
+            f"queue {name}: dead_letters cannot change; make another queue, or delete this one first. To add a "
+            "dead-letter queue, run `sybline queues update --dead-letters`"
         )
     yield from _plan_access_lists(name, has, queue)  # before a new routing key brings messages
     changes = [*_plan_limits(name, has, queue), *_plan_non_limit_options(name, has, queue)]

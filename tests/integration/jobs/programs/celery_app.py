@@ -31,7 +31,10 @@ def behave(task, name):
 
 
 class Base(Task):
-    tenant, unique = "account", True
+    unique = True
+
+    def tenant(self, name, account):
+        return account
 
 
 ERRORS = {"exception": LookupError, "expected": ZeroDivisionError, "ignored": Ignore}
@@ -97,3 +100,8 @@ def send(name):
         "shared_task": lambda: shared.apply_async([name, "acme"], **options),
         "base": lambda: based.apply_async([name, "acme"], **options),
     }[shape]()
+
+
+def send_unrunnable():
+    app.send_task("removed")
+    plain.apply_async(["pickled/success"], serializer="pickle")
