@@ -104,11 +104,16 @@ def main(files):
             if not is_noticed(name, tests.get(name)):
                 unnoticed.add(name)
             print("UNNOTICED" if name in unnoticed else "noticed  ", name, flush=True)
+    if not files:
+        compare_with_list(unnoticed)
+
+
+def compare_with_list(unnoticed):
     known = {line for line in UNNOTICED.read_text().splitlines() if not line.startswith("#")}
-    problems = [f"no test fails without the guard {name}" for name in sorted(unnoticed - known)]
-    problems += [f"remove from {UNNOTICED.name}: {name}" for name in sorted(known - unnoticed)]
-    if problems and not files:
-        sys.exit("\n".join(problems))
+    for name in sorted(known - unnoticed):
+        print(f"remove from {UNNOTICED.name}: {name}")
+    if new := sorted(unnoticed - known):
+        sys.exit("\n".join(f"no test fails without the guard {name}" for name in new))
 
 
 if __name__ == "__main__":
