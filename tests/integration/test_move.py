@@ -330,3 +330,18 @@ def test_celery_tasks_are_not_moved_until_workers_have_write_permission_on_the_e
         assert main(["move", source.api, target.api, "--queue=tasks"]) == left
         assert (source.depth("tasks"), target.depth("tasks")) == (left, 1 - left)
     assert "let celery write to the exchange moved.tasks" in capsys.readouterr().out
+
+
+def test_move_gives_no_all_clear_while_a_delayed_exchange_holds_messages(source: Side, target: Side) -> None:
+    for side in (source, target):
+        side.fill("reminders")
+    with source.channel() as channel:
+        channel.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "fanout"})
+        channel.confirm_delivery()
+        channel.basic_publish("later", "", b"", pika.BasicProperties(headers={"x-delay": 3_600_000}))
+        try:
+            with moving(source, target, "--queue", "reminders") as command:
+                assert "exchange later: 1 delayed" in command.communicate(timeout=HANG_S)[0]
+                assert command.returncode == 1
+        finally:
+            channel.exchange_delete("later")

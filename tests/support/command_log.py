@@ -550,6 +550,8 @@ class CommandLog:
         name, other = rng.sample(("x", "y", "amq.fanout"), 2)
         if self._machine.vhost(caller.vhost).declared_exchange(name) is None:
             traits = rng.random() < 0.4, rng.random() < 0.2, rng.choice((b"", write_declaration({"durable": True})))
+            if traits[2] and not traits[0]:
+                traits = *traits[:2], write_declaration({"durable": True, "x-delayed-type": "direct"})
             kinds = KINDS if self._machine.version >= 4 else FIRST_KINDS
             return DeclareExchange(caller, name, rng.choice(kinds), rng.choice(("", other)), *traits)
         if self._machine.version >= KeepExchange.since and rng.random() < 0.15:

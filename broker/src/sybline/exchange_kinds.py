@@ -13,6 +13,8 @@ AMQP_TYPES: Final[Mapping[ExchangeKind, str]] = {kind: kind for kind in KINDS} |
     "consistent_hash": "x-consistent-hash"
 }
 HASH_PROPERTIES: Final = ("message_id", "correlation_id", "timestamp")  # A consistent-hash exchange may hash one.
+DELAYED_TYPE: Final = "x-delayed-message"  # The AMQP type of a delayed exchange, whose kind is in the next argument.
+DELAYED_KIND: Final = "x-delayed-type"
 # This exchange leads to the queue that the routing key names, as AMQP's default exchange does.
 BY_QUEUE_NAME: Final = "amq.default"
 ROUTING_KEYS_ALIAS: Final = "sybline"  # The name by which AMQP clients reach Sybline's default exchange.

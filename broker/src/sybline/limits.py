@@ -82,6 +82,8 @@ UNCLAIMED_QUEUE_MS: Final = 60_000  # An exclusive queue is deleted unless a con
 REPLY_QUEUE_PREFIX: Final = "sybline.reply."  # Exclusive queues with this prefix need no permission by name (F-12).
 SERVER_NAMED_PREFIX: Final = "amq.gen-"  # The same holds for the queues that a member names for an AMQP client.
 DIRECT_REPLY_TO: Final = "amq.rabbitmq.reply-to"  # And for those of direct reply-to, whose names begin with this.
+HOLDING_QUEUE_PREFIX: Final = "amq.delayed."  # The messages of a delayed exchange wait in a queue with this prefix.
+HOLDING_QUEUE_MESSAGES_DEFAULT: Final = 10_000_000  # The `max_messages` with which such a queue is created.
 
 # --- Finding messages ---
 SCANS_AT_ONCE_MAX: Final = 4  # The most calls that scan queues on one member. Further ones are told to retry.

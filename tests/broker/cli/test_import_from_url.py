@@ -22,6 +22,7 @@ QUEUES = [("/", "orders", 1200), ("staging", "jobs", 34), ("/", "clicks", 9), ("
 RESPONSES = {
     "/api/definitions": json.loads(WHOLE_BROKER.read_bytes()),
     "/api/queues": [{"vhost": vhost, "name": name, "messages": count} for vhost, name, count in QUEUES],
+    "/api/exchanges": [],
     "/api/connections": [
         {"vhost": "/", "user": "shop", "protocol": protocol}
         for protocol in ("AMQP 0-9-1", "MQTT 3-1-1", "Direct 0-9-1")
@@ -109,3 +110,18 @@ def test_a_response_that_trickles_in_times_out(address: str) -> None:
     api = ManagementApi(f"http://ann@{address}/slow", password=PASSWORD, ca=None, timeout_s=0.3)
     with pytest.raises(InvalidDefinitions, match=r"no response within 0\.3 s"):
         api.fetch_export()
+
+
+@pytest.mark.parametrize(
+    ("delayed", "nodes", "expected"),
+    [(500, "a", "500 delayed"), (0, "ab", "all its nodes"), (None, "a", "all its nodes"), (0, "aa", "")],
+)
+async def test_import_names_a_delayed_exchange_that_may_hold_messages(
+    typed, address, monkeypatch, delayed, nodes, expected
+):
+    exchange = {"vhost": "/", "name": "later", "type": "x-delayed-message", "messages_delayed": delayed}
+    monkeypatch.setitem(RESPONSES, "/api/exchanges", [exchange])
+    listeners = [{"node": each, "protocol": "amqp", "port": 5672} for each in nodes]
+    monkeypatch.setitem(RESPONSES, "/api/overview", {"listeners": listeners})
+    _, printed = await typed(f"definitions import http://ann:p%40ss%2Fword@{address}/ --dry-run")
+    assert ("messages of exchange later" in printed, expected in printed) == (bool(expected), True)

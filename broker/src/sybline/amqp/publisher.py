@@ -83,7 +83,8 @@ class _Batch:
         has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, count_max))
         vhost = client.vhost()
         budget, has_header_routes = ApplyCostBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
-        numbers: dict[tuple[str, str, bytes], int] = {}
+        numbers: dict[tuple[tuple[str, str, bytes], bool], int] = {}
+        may_hold = has_options and vhost.has_delayed_exchanges  # A delayed message then has another route.
         target, stored, options, size = None, b"", None, 0
         for taken in range(min(len(waiting), count_max)):
             message = waiting[0]
@@ -98,7 +99,9 @@ class _Batch:
             if not budget.spend(destination, runs) and taken:
                 break
             if number is None or len(message.body) != size or message.delivery_options is not options:
-                number = numbers.setdefault(destination, len(numbers))
+                number = numbers.setdefault(
+                    (destination, may_hold and message.delivery_options.delay_ms > 0), len(numbers)
+                )
                 size, options = len(message.body), message.delivery_options
                 starts.append(taken)
             self.key_numbers.append(number)
@@ -106,7 +109,7 @@ class _Batch:
             self.bytes += message.held_bytes
             if self.bytes >= bytes_max:
                 break
-        exchanges, keys, _ = zip(*numbers, strict=True)
+        exchanges, keys, _ = zip(*[destination for destination, _ in numbers], strict=True)
         self._build_command(client, keys, exchanges, starts, has_options=has_options)
 
     def _batch_migrated_messages(self, client: Client, waiting: deque[PendingPublish]) -> None:

@@ -341,7 +341,7 @@ def definitions_from_responses(
     settings: admin_pb2.ListSettingsResponse,
 ) -> Definitions:
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
-    queues, roles = [*queues], [*roles]
+    queues, roles = [each for each in queues if not each.delayed_exchange], [*roles]
     of_jobs = {each.dead_letter_queue for each in queues if each.job_defaults.dead_letter_queue}
     queues = [each for each in queues if each.name not in of_jobs]  # Workers create them again.
     transient = _find_temporary_queues(queues)

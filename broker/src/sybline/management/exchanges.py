@@ -7,7 +7,7 @@ from typing import Final
 from starlette.responses import Response
 
 from sybline.amqp_codec import methods
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.exchange_kinds import BY_QUEUE_NAME, DELAYED_TYPE, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management.bodies import DeclarationBody, read_body, read_flag
 from sybline.management.context import Json, ManagementRequest, RequestActor, collect_from_vhosts
 from sybline.management.errors import not_found
@@ -73,6 +73,8 @@ async def get_exchange(request: ManagementRequest) -> Response:
 
 def _exchange_with_policy_to_json(request: ManagementRequest, name: str) -> Json | None:
     shown = exchange_to_json(request, name)
+    if shown is not None and shown["type"] == DELAYED_TYPE:
+        _, shown["messages_delayed"] = request.names.held_messages(name)
     return (
         shown
         if shown is None or name in DEFAULTS

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 from starlette.responses import Response
 
-from sybline.exchange_kinds import AMQP_TYPES
+from sybline.exchange_kinds import AMQP_TYPES, DELAYED_TYPE
 from sybline.management.clients import find_connections
 from sybline.management.context import Json, ManagementRequest, Scoped, collect_from_vhosts
 from sybline.management.errors import ManagementError
@@ -60,7 +60,7 @@ class OverviewRoutes:
             "node": node,
             "disable_stats": False,
             "rates_mode": "basic",
-            "exchange_types": [{"name": kind, "enabled": True} for kind in AMQP_TYPES.values()],
+            "exchange_types": [{"name": kind, "enabled": True} for kind in (*AMQP_TYPES.values(), DELAYED_TYPE)],
             "listeners": [{"node": node, **asdict(each)} for each in context.listeners],
             "object_totals": {
                 "queues": len(queues),

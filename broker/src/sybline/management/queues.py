@@ -31,12 +31,15 @@ from sybline.state_machine.vhosts.names import QueueKey
 from sybline.state_machine.vhosts.policies import PolicyMatch
 from sybline.state_machine.vhosts.totals import totals_of
 
-_HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues for direct reply-to.
+_HIDDEN_PREFIX: Final = (
+    limits.DIRECT_REPLY_TO + "."
+)  # RabbitMQ has no queues for direct reply-to, or for delayed exchanges.
 
 
 def is_listed(request: ManagementRequest, queue: str) -> bool:
     """Return whether a queue appears in a user's listings."""
-    return not queue.startswith(_HIDDEN_PREFIX) and request.may(SeeInListing("queue", queue))
+    is_hidden = queue.startswith(_HIDDEN_PREFIX) or request.names.is_holding_queue(queue)
+    return not is_hidden and request.may(SeeInListing("queue", queue))
 
 
 async def list_queue_names(request: ManagementRequest) -> list[str]:

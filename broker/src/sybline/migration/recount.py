@@ -24,6 +24,18 @@ class Recount:
         self._source, self._vhosts, self._queues = source, vhosts, queues
         self._has_stale_figures = False
 
+    def find_held_messages(self, vhosts: Collection[str]) -> list[tuple[str, str]]:
+        """Return the virtual host and a text for each delayed exchange that may have messages.
+
+        `vhosts` has those of the selected queues. Call this before `update_reports`, because due messages enter queues.
+        """
+        selects_all = not (self._vhosts or self._queues)
+        return [
+            (each.vhost, f"exchange {each.name}: {reason}")
+            for each in self._source.api.fetch_delayed_exchanges()
+            if (selects_all or each.vhost in vhosts) and (reason := each.explain_held_messages())
+        ]
+
     def update_reports(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
         """Update the reports with the source's current counts. Reports that already list a problem are unchanged.
 

@@ -378,6 +378,10 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.LAST_BINDING: _template_mapper("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
     Reason.NOT_DEAD_LETTER: _template_mapper("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
+    Reason.HOLDING_QUEUE: _template_mapper(
+        "FAILED_PRECONDITION",
+        "queue {0} only holds the messages of the delayed exchange {1}; use a queue that is bound to it",
+    ),
     Reason.QUEUE_FULL: _message_limit_error,
     Reason.QUEUE_BYTES_FULL: _byte_limit_error,
     Reason.NOT_FOR_DEAD_LETTERS: _unsupported_on_dead_letter_queue_error,

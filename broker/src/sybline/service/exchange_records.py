@@ -1,9 +1,9 @@
 """Declares exchanges for all adapters, and reads back how they were declared."""
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
-from sybline.exchange_kinds import AMQP_TYPES, ExchangeKind
+from sybline.exchange_kinds import AMQP_TYPES, DELAYED_KIND, DELAYED_TYPE, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, DeclareExchange
 from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hash_source_argument
@@ -11,9 +11,6 @@ from sybline.state_machine.declared.binding_arguments import read_arguments, wri
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import ALTERNATE
 from sybline.state_machine.reads.vhost import DeclaredExchange
-
-_DELAYED_TYPE: Final = "x-delayed-message"
-_DELAYED_KIND: Final = "x-delayed-type"
 
 
 class ExchangeRecord(NamedTuple):
@@ -23,7 +20,7 @@ class ExchangeRecord(NamedTuple):
     alternate: str
     hashed: Mapping[str, str]  # See `hash_source_argument`.
     durable: bool | None  # None if a request leaves it out.
-    is_delayed: bool  # Every exchange can delay, so only listings read this.
+    is_delayed: bool  # It routes a delayed message when that is due (R-14).
     others: Mapping[str, Any]  # The arguments without an effect.
 
     @classmethod
@@ -35,7 +32,7 @@ class ExchangeRecord(NamedTuple):
         """
         kind = exchange_kind(type_name, arguments)
         alternate, hashed = alternate_exchange(arguments), hash_source_argument(kind, arguments)
-        record = cls(kind, alternate, hashed, durable, type_name == _DELAYED_TYPE, {})
+        record = cls(kind, alternate, hashed, durable, type_name == DELAYED_TYPE, {})
         understood = record.amqp_arguments
         return record._replace(others={name: value for name, value in arguments.items() if name not in understood})
 
@@ -45,7 +42,7 @@ class ExchangeRecord(NamedTuple):
         stored = read_declaration(exchange.traits.declaration)
         hashed, others = hash_source_argument(exchange.kind, stored), read_arguments(stored.get("arguments"))
         return cls(
-            exchange.kind, exchange.alternate, hashed, stored.get("durable", True), _DELAYED_KIND in stored, others
+            exchange.kind, exchange.alternate, hashed, stored.get("durable", True), DELAYED_KIND in stored, others
         )
 
     @property
@@ -55,11 +52,11 @@ class ExchangeRecord(NamedTuple):
 
     @property
     def amqp_type(self) -> str:
-        return _DELAYED_TYPE if self.is_delayed else AMQP_TYPES[self.kind]
+        return DELAYED_TYPE if self.is_delayed else AMQP_TYPES[self.kind]
 
     @property
     def amqp_arguments(self) -> dict[str, Any]:
-        named = {ALTERNATE: self.alternate, _DELAYED_KIND: self.is_delayed and AMQP_TYPES[self.kind], **self.hashed}
+        named = {ALTERNATE: self.alternate, DELAYED_KIND: self.is_delayed and AMQP_TYPES[self.kind], **self.hashed}
         return {**self.others, **{name: value for name, value in named.items() if value}}
 
     def _encode(self, state_version: int) -> bytes:

@@ -202,7 +202,8 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
         assert queue.dead_letters.source is queue
         assert queue.config.dead_letter
     assert state.numbers[queue.number] is queue
-    assert queue.keys or queue.dead_letter_of, "an ordinary queue has a binding (R-4)"
+    assert queue.keys or queue.dead_letter_of or queue.delays_for, "an ordinary queue has a binding (R-4)"
+    assert not queue.delays_for or queue.total == queue.scheduled + queue.parked.messages, "it only holds (R-14)"
     if state.version < versions.WAIT_LISTS:
         assert queue.number in state.unparking or not dead_letters.needs_polling(state, queue), "parked ones move (D-4)"
         return

@@ -87,6 +87,8 @@ class Reason(StrEnum):
     UNIQUE_KEYS_FULL = "unique_keys_full"  # (queue; values: the limit)
     # limits for groups, from state version 7 on
     NOT_FOR_DEAD_LETTERS = "not_for_dead_letters"  # (dead-letter queue; values: what it does not support, in words)
+    # delayed exchanges and schedules, from state version 8 on
+    HOLDING_QUEUE = "holding_queue"  # (queue; values: its delayed exchange) nothing else may use it
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

@@ -15,59 +15,59 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asybline/v1/exchanges.proto\x12\nsybline.v1\"\xd5\x02\n\x08\x45xchange\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04kind\x18\x02 \x01(\x0e\x32\x18.sybline.v1.ExchangeKind\x12\x11\n\talternate\x18\x03 \x01(\t\x12\x10\n\x08\x62indings\x18\x04 \x01(\r\x12\x13\n\x0b\x61uto_delete\x18\x05 \x01(\x08\x12\x10\n\x08internal\x18\x06 \x01(\x08\x12\x13\n\x0bhash_header\x18\x07 \x01(\t\x12\x15\n\rhash_property\x18\x08 \x01(\t\x12\x0e\n\x06policy\x18\t \x01(\t\x12\x1b\n\x13\x65\x66\x66\x65\x63tive_alternate\x18\n \x01(\t\x12(\n\x05rates\x18\x0b \x01(\x0b\x32\x19.sybline.v1.ExchangeRates\x12\x14\n\x07\x64urable\x18\x0c \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07\x64\x65layed\x18\r \x01(\x08\x12\x11\n\targuments\x18\x0e \x01(\tB\n\n\x08_durable\"3\n\rExchangeRates\x12\x0e\n\x06routed\x18\x01 \x01(\x01\x12\x12\n\nunroutable\x18\x02 \x01(\x01\"p\n\x07\x42inding\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x11\n\targuments\x18\x05 \x01(\t\"a\n\x14ListExchangesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\x12\n\nwith_rates\x18\x04 \x01(\x08\"h\n\x15ListExchangesResponse\x12\'\n\texchanges\x18\x01 \x03(\x0b\x32\x14.sybline.v1.Exchange\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05total\x18\x03 \x01(\r\"6\n\x12GetExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nwith_rates\x18\x02 \x01(\x08\"=\n\x13GetExchangeResponse\x12&\n\x08\x65xchange\x18\x01 \x01(\x0b\x32\x14.sybline.v1.Exchange\"\xf9\x01\n\x15\x43reateExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04kind\x18\x02 \x01(\x0e\x32\x18.sybline.v1.ExchangeKind\x12\x11\n\talternate\x18\x03 \x01(\t\x12\x10\n\x08internal\x18\x04 \x01(\x08\x12\x13\n\x0bhash_header\x18\x05 \x01(\t\x12\x15\n\rhash_property\x18\x06 \x01(\t\x12\x13\n\x0b\x61uto_delete\x18\x07 \x01(\x08\x12\x14\n\x07\x64urable\x18\x08 \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07\x64\x65layed\x18\t \x01(\x08\x12\x11\n\targuments\x18\n \x01(\tB\n\n\x08_durable\">\n\x16\x43reateExchangeResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"K\n\x15UpdateExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\talternate\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_alternate\"\x18\n\x16UpdateExchangeResponse\"%\n\x15\x44\x65leteExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\">\n\x16\x44\x65leteExchangeResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"]\n\x13ListBindingsRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\"V\n\x14ListBindingsResponse\x12%\n\x08\x62indings\x18\x01 \x03(\x0b\x32\x13.sybline.v1.Binding\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"t\n\x0b\x42indRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x11\n\targuments\x18\x05 \x01(\t\"\x0e\n\x0c\x42indResponse\"\x89\x01\n\rUnbindRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x16\n\targuments\x18\x05 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_arguments\"6\n\x0eUnbindResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"K\n\x11TraceRouteRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\x0f\n\x07headers\x18\x03 \x01(\t\"{\n\x12TraceRouteResponse\x12\"\n\x04hops\x18\x01 \x03(\x0b\x32\x14.sybline.v1.RouteHop\x12\x0e\n\x06queues\x18\x02 \x03(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x0f\n\x07partial\x18\x04 \x01(\x08\x12\x0f\n\x07summary\x18\x05 \x01(\t\"V\n\x08RouteHop\x12\r\n\x05\x64\x65pth\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08is_queue\x18\x03 \x01(\x08\x12\x0b\n\x03via\x18\x04 \x01(\t\x12\x0e\n\x06remark\x18\x05 \x01(\t*\xb8\x01\n\x0c\x45xchangeKind\x12\x1d\n\x19\x45XCHANGE_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x45XCHANGE_KIND_DIRECT\x10\x01\x12\x18\n\x14\x45XCHANGE_KIND_FANOUT\x10\x02\x12\x17\n\x13\x45XCHANGE_KIND_TOPIC\x10\x03\x12\x19\n\x15\x45XCHANGE_KIND_HEADERS\x10\x04\x12!\n\x1d\x45XCHANGE_KIND_CONSISTENT_HASH\x10\x05\x32\xd8\x05\n\tExchanges\x12T\n\rListExchanges\x12 .sybline.v1.ListExchangesRequest\x1a!.sybline.v1.ListExchangesResponse\x12N\n\x0bGetExchange\x12\x1e.sybline.v1.GetExchangeRequest\x1a\x1f.sybline.v1.GetExchangeResponse\x12W\n\x0e\x43reateExchange\x12!.sybline.v1.CreateExchangeRequest\x1a\".sybline.v1.CreateExchangeResponse\x12W\n\x0eUpdateExchange\x12!.sybline.v1.UpdateExchangeRequest\x1a\".sybline.v1.UpdateExchangeResponse\x12W\n\x0e\x44\x65leteExchange\x12!.sybline.v1.DeleteExchangeRequest\x1a\".sybline.v1.DeleteExchangeResponse\x12Q\n\x0cListBindings\x12\x1f.sybline.v1.ListBindingsRequest\x1a .sybline.v1.ListBindingsResponse\x12\x39\n\x04\x42ind\x12\x17.sybline.v1.BindRequest\x1a\x18.sybline.v1.BindResponse\x12?\n\x06Unbind\x12\x19.sybline.v1.UnbindRequest\x1a\x1a.sybline.v1.UnbindResponse\x12K\n\nTraceRoute\x12\x1d.sybline.v1.TraceRouteRequest\x1a\x1e.sybline.v1.TraceRouteResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asybline/v1/exchanges.proto\x12\nsybline.v1\"\x86\x03\n\x08\x45xchange\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04kind\x18\x02 \x01(\x0e\x32\x18.sybline.v1.ExchangeKind\x12\x11\n\talternate\x18\x03 \x01(\t\x12\x10\n\x08\x62indings\x18\x04 \x01(\r\x12\x13\n\x0b\x61uto_delete\x18\x05 \x01(\x08\x12\x10\n\x08internal\x18\x06 \x01(\x08\x12\x13\n\x0bhash_header\x18\x07 \x01(\t\x12\x15\n\rhash_property\x18\x08 \x01(\t\x12\x0e\n\x06policy\x18\t \x01(\t\x12\x1b\n\x13\x65\x66\x66\x65\x63tive_alternate\x18\n \x01(\t\x12(\n\x05rates\x18\x0b \x01(\x0b\x32\x19.sybline.v1.ExchangeRates\x12\x14\n\x07\x64urable\x18\x0c \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07\x64\x65layed\x18\r \x01(\x08\x12\x11\n\targuments\x18\x0e \x01(\t\x12\x18\n\x10messages_delayed\x18\x0f \x01(\x04\x12\x15\n\rholding_queue\x18\x10 \x01(\tB\n\n\x08_durable\"3\n\rExchangeRates\x12\x0e\n\x06routed\x18\x01 \x01(\x01\x12\x12\n\nunroutable\x18\x02 \x01(\x01\"p\n\x07\x42inding\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x11\n\targuments\x18\x05 \x01(\t\"a\n\x14ListExchangesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\x12\n\nwith_rates\x18\x04 \x01(\x08\"h\n\x15ListExchangesResponse\x12\'\n\texchanges\x18\x01 \x03(\x0b\x32\x14.sybline.v1.Exchange\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05total\x18\x03 \x01(\r\"6\n\x12GetExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nwith_rates\x18\x02 \x01(\x08\"=\n\x13GetExchangeResponse\x12&\n\x08\x65xchange\x18\x01 \x01(\x0b\x32\x14.sybline.v1.Exchange\"\xf9\x01\n\x15\x43reateExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04kind\x18\x02 \x01(\x0e\x32\x18.sybline.v1.ExchangeKind\x12\x11\n\talternate\x18\x03 \x01(\t\x12\x10\n\x08internal\x18\x04 \x01(\x08\x12\x13\n\x0bhash_header\x18\x05 \x01(\t\x12\x15\n\rhash_property\x18\x06 \x01(\t\x12\x13\n\x0b\x61uto_delete\x18\x07 \x01(\x08\x12\x14\n\x07\x64urable\x18\x08 \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07\x64\x65layed\x18\t \x01(\x08\x12\x11\n\targuments\x18\n \x01(\tB\n\n\x08_durable\">\n\x16\x43reateExchangeResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"K\n\x15UpdateExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\talternate\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_alternate\"\x18\n\x16UpdateExchangeResponse\"%\n\x15\x44\x65leteExchangeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\">\n\x16\x44\x65leteExchangeResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"]\n\x13ListBindingsRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\"V\n\x14ListBindingsResponse\x12%\n\x08\x62indings\x18\x01 \x03(\x0b\x32\x13.sybline.v1.Binding\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"t\n\x0b\x42indRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x11\n\targuments\x18\x05 \x01(\t\"\x0e\n\x0c\x42indResponse\"\x89\x01\n\rUnbindRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x1c\n\x14\x64\x65stination_exchange\x18\x04 \x01(\t\x12\x16\n\targuments\x18\x05 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_arguments\"6\n\x0eUnbindResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"K\n\x11TraceRouteRequest\x12\x10\n\x08\x65xchange\x18\x01 \x01(\t\x12\x13\n\x0brouting_key\x18\x02 \x01(\t\x12\x0f\n\x07headers\x18\x03 \x01(\t\"{\n\x12TraceRouteResponse\x12\"\n\x04hops\x18\x01 \x03(\x0b\x32\x14.sybline.v1.RouteHop\x12\x0e\n\x06queues\x18\x02 \x03(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x0f\n\x07partial\x18\x04 \x01(\x08\x12\x0f\n\x07summary\x18\x05 \x01(\t\"V\n\x08RouteHop\x12\r\n\x05\x64\x65pth\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08is_queue\x18\x03 \x01(\x08\x12\x0b\n\x03via\x18\x04 \x01(\t\x12\x0e\n\x06remark\x18\x05 \x01(\t*\xb8\x01\n\x0c\x45xchangeKind\x12\x1d\n\x19\x45XCHANGE_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x45XCHANGE_KIND_DIRECT\x10\x01\x12\x18\n\x14\x45XCHANGE_KIND_FANOUT\x10\x02\x12\x17\n\x13\x45XCHANGE_KIND_TOPIC\x10\x03\x12\x19\n\x15\x45XCHANGE_KIND_HEADERS\x10\x04\x12!\n\x1d\x45XCHANGE_KIND_CONSISTENT_HASH\x10\x05\x32\xd8\x05\n\tExchanges\x12T\n\rListExchanges\x12 .sybline.v1.ListExchangesRequest\x1a!.sybline.v1.ListExchangesResponse\x12N\n\x0bGetExchange\x12\x1e.sybline.v1.GetExchangeRequest\x1a\x1f.sybline.v1.GetExchangeResponse\x12W\n\x0e\x43reateExchange\x12!.sybline.v1.CreateExchangeRequest\x1a\".sybline.v1.CreateExchangeResponse\x12W\n\x0eUpdateExchange\x12!.sybline.v1.UpdateExchangeRequest\x1a\".sybline.v1.UpdateExchangeResponse\x12W\n\x0e\x44\x65leteExchange\x12!.sybline.v1.DeleteExchangeRequest\x1a\".sybline.v1.DeleteExchangeResponse\x12Q\n\x0cListBindings\x12\x1f.sybline.v1.ListBindingsRequest\x1a .sybline.v1.ListBindingsResponse\x12\x39\n\x04\x42ind\x12\x17.sybline.v1.BindRequest\x1a\x18.sybline.v1.BindResponse\x12?\n\x06Unbind\x12\x19.sybline.v1.UnbindRequest\x1a\x1a.sybline.v1.UnbindResponse\x12K\n\nTraceRoute\x12\x1d.sybline.v1.TraceRouteRequest\x1a\x1e.sybline.v1.TraceRouteResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'sybline.v1.exchanges_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_EXCHANGEKIND']._serialized_start=2203
-  _globals['_EXCHANGEKIND']._serialized_end=2387
+  _globals['_EXCHANGEKIND']._serialized_start=2252
+  _globals['_EXCHANGEKIND']._serialized_end=2436
   _globals['_EXCHANGE']._serialized_start=43
-  _globals['_EXCHANGE']._serialized_end=384
-  _globals['_EXCHANGERATES']._serialized_start=386
-  _globals['_EXCHANGERATES']._serialized_end=437
-  _globals['_BINDING']._serialized_start=439
-  _globals['_BINDING']._serialized_end=551
-  _globals['_LISTEXCHANGESREQUEST']._serialized_start=553
-  _globals['_LISTEXCHANGESREQUEST']._serialized_end=650
-  _globals['_LISTEXCHANGESRESPONSE']._serialized_start=652
-  _globals['_LISTEXCHANGESRESPONSE']._serialized_end=756
-  _globals['_GETEXCHANGEREQUEST']._serialized_start=758
-  _globals['_GETEXCHANGEREQUEST']._serialized_end=812
-  _globals['_GETEXCHANGERESPONSE']._serialized_start=814
-  _globals['_GETEXCHANGERESPONSE']._serialized_end=875
-  _globals['_CREATEEXCHANGEREQUEST']._serialized_start=878
-  _globals['_CREATEEXCHANGEREQUEST']._serialized_end=1127
-  _globals['_CREATEEXCHANGERESPONSE']._serialized_start=1129
-  _globals['_CREATEEXCHANGERESPONSE']._serialized_end=1191
-  _globals['_UPDATEEXCHANGEREQUEST']._serialized_start=1193
-  _globals['_UPDATEEXCHANGEREQUEST']._serialized_end=1268
-  _globals['_UPDATEEXCHANGERESPONSE']._serialized_start=1270
-  _globals['_UPDATEEXCHANGERESPONSE']._serialized_end=1294
-  _globals['_DELETEEXCHANGEREQUEST']._serialized_start=1296
-  _globals['_DELETEEXCHANGEREQUEST']._serialized_end=1333
-  _globals['_DELETEEXCHANGERESPONSE']._serialized_start=1335
-  _globals['_DELETEEXCHANGERESPONSE']._serialized_end=1397
-  _globals['_LISTBINDINGSREQUEST']._serialized_start=1399
-  _globals['_LISTBINDINGSREQUEST']._serialized_end=1492
-  _globals['_LISTBINDINGSRESPONSE']._serialized_start=1494
-  _globals['_LISTBINDINGSRESPONSE']._serialized_end=1580
-  _globals['_BINDREQUEST']._serialized_start=1582
-  _globals['_BINDREQUEST']._serialized_end=1698
-  _globals['_BINDRESPONSE']._serialized_start=1700
-  _globals['_BINDRESPONSE']._serialized_end=1714
-  _globals['_UNBINDREQUEST']._serialized_start=1717
-  _globals['_UNBINDREQUEST']._serialized_end=1854
-  _globals['_UNBINDRESPONSE']._serialized_start=1856
-  _globals['_UNBINDRESPONSE']._serialized_end=1910
-  _globals['_TRACEROUTEREQUEST']._serialized_start=1912
-  _globals['_TRACEROUTEREQUEST']._serialized_end=1987
-  _globals['_TRACEROUTERESPONSE']._serialized_start=1989
-  _globals['_TRACEROUTERESPONSE']._serialized_end=2112
-  _globals['_ROUTEHOP']._serialized_start=2114
-  _globals['_ROUTEHOP']._serialized_end=2200
-  _globals['_EXCHANGES']._serialized_start=2390
-  _globals['_EXCHANGES']._serialized_end=3118
+  _globals['_EXCHANGE']._serialized_end=433
+  _globals['_EXCHANGERATES']._serialized_start=435
+  _globals['_EXCHANGERATES']._serialized_end=486
+  _globals['_BINDING']._serialized_start=488
+  _globals['_BINDING']._serialized_end=600
+  _globals['_LISTEXCHANGESREQUEST']._serialized_start=602
+  _globals['_LISTEXCHANGESREQUEST']._serialized_end=699
+  _globals['_LISTEXCHANGESRESPONSE']._serialized_start=701
+  _globals['_LISTEXCHANGESRESPONSE']._serialized_end=805
+  _globals['_GETEXCHANGEREQUEST']._serialized_start=807
+  _globals['_GETEXCHANGEREQUEST']._serialized_end=861
+  _globals['_GETEXCHANGERESPONSE']._serialized_start=863
+  _globals['_GETEXCHANGERESPONSE']._serialized_end=924
+  _globals['_CREATEEXCHANGEREQUEST']._serialized_start=927
+  _globals['_CREATEEXCHANGEREQUEST']._serialized_end=1176
+  _globals['_CREATEEXCHANGERESPONSE']._serialized_start=1178
+  _globals['_CREATEEXCHANGERESPONSE']._serialized_end=1240
+  _globals['_UPDATEEXCHANGEREQUEST']._serialized_start=1242
+  _globals['_UPDATEEXCHANGEREQUEST']._serialized_end=1317
+  _globals['_UPDATEEXCHANGERESPONSE']._serialized_start=1319
+  _globals['_UPDATEEXCHANGERESPONSE']._serialized_end=1343
+  _globals['_DELETEEXCHANGEREQUEST']._serialized_start=1345
+  _globals['_DELETEEXCHANGEREQUEST']._serialized_end=1382
+  _globals['_DELETEEXCHANGERESPONSE']._serialized_start=1384
+  _globals['_DELETEEXCHANGERESPONSE']._serialized_end=1446
+  _globals['_LISTBINDINGSREQUEST']._serialized_start=1448
+  _globals['_LISTBINDINGSREQUEST']._serialized_end=1541
+  _globals['_LISTBINDINGSRESPONSE']._serialized_start=1543
+  _globals['_LISTBINDINGSRESPONSE']._serialized_end=1629
+  _globals['_BINDREQUEST']._serialized_start=1631
+  _globals['_BINDREQUEST']._serialized_end=1747
+  _globals['_BINDRESPONSE']._serialized_start=1749
+  _globals['_BINDRESPONSE']._serialized_end=1763
+  _globals['_UNBINDREQUEST']._serialized_start=1766
+  _globals['_UNBINDREQUEST']._serialized_end=1903
+  _globals['_UNBINDRESPONSE']._serialized_start=1905
+  _globals['_UNBINDRESPONSE']._serialized_end=1959
+  _globals['_TRACEROUTEREQUEST']._serialized_start=1961
+  _globals['_TRACEROUTEREQUEST']._serialized_end=2036
+  _globals['_TRACEROUTERESPONSE']._serialized_start=2038
+  _globals['_TRACEROUTERESPONSE']._serialized_end=2161
+  _globals['_ROUTEHOP']._serialized_start=2163
+  _globals['_ROUTEHOP']._serialized_end=2249
+  _globals['_EXCHANGES']._serialized_start=2439
+  _globals['_EXCHANGES']._serialized_end=3167
 # @@protoc_insertion_point(module_scope)

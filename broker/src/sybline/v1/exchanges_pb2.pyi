@@ -23,7 +23,7 @@ EXCHANGE_KIND_HEADERS: ExchangeKind
 EXCHANGE_KIND_CONSISTENT_HASH: ExchangeKind
 
 class Exchange(_message.Message):
-    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal", "hash_header", "hash_property", "policy", "effective_alternate", "rates", "durable", "delayed", "arguments")
+    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal", "hash_header", "hash_property", "policy", "effective_alternate", "rates", "durable", "delayed", "arguments", "messages_delayed", "holding_queue")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,8 @@ class Exchange(_message.Message):
     DURABLE_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_DELAYED_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_QUEUE_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
@@ -52,7 +54,9 @@ class Exchange(_message.Message):
     durable: bool
     delayed: bool
     arguments: str
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., policy: _Optional[str] = ..., effective_alternate: _Optional[str] = ..., rates: _Optional[_Union[ExchangeRates, _Mapping]] = ..., durable: _Optional[bool] = ..., delayed: _Optional[bool] = ..., arguments: _Optional[str] = ...) -> None: ...
+    messages_delayed: int
+    holding_queue: str
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., policy: _Optional[str] = ..., effective_alternate: _Optional[str] = ..., rates: _Optional[_Union[ExchangeRates, _Mapping]] = ..., durable: _Optional[bool] = ..., delayed: _Optional[bool] = ..., arguments: _Optional[str] = ..., messages_delayed: _Optional[int] = ..., holding_queue: _Optional[str] = ...) -> None: ...
 
 class ExchangeRates(_message.Message):
     __slots__ = ("routed", "unroutable")

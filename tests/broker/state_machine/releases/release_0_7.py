@@ -52,3 +52,11 @@ def group_with_several_slots_ignores_priorities(log):
     for priority in (0, 9):
         log.send("q", group="acme", priority=priority)
     assert log.fetch(log.root, "q") == log.ids("q")
+
+
+@before("ROUTING_WHEN_DUE")
+def delayed_exchange_routes_at_the_publish(log):
+    log.queue("q")
+    log.delayed_exchange("later", "q")
+    log.send("q", exchange="later", delay_ms=1_000)
+    assert len(log.ids("q")) == 1

@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.replication.calls import codec
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
+from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
@@ -66,6 +67,13 @@ class Script(Replicas):
         if headers:
             command = structs.replace(command, headers=join_headers([(len(bodies), header_set(headers))]))
         return self.apply(command)
+
+    def delayed_exchange(self, name, *queues):
+        self.do(
+            c.DeclareExchange(self.root, name, "direct", declaration=write_declaration({"x-delayed-type": "direct"}))
+        )
+        for queue in queues:
+            self.do(c.AddBinding(self.root, name, queue, queue))
 
     def reject_all(self, queue):
         self.discard(self.root, queue, self.fetch(self.root, queue, 10_000))

@@ -189,6 +189,7 @@ def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
     if found is None or declared is None:
         raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
     matched, record = vhost.exchange_policy(name), ExchangeRecord.from_stored(declared)
+    holding_queue, messages_delayed = vhost.held_messages(name)
     return pb.Exchange(
         name=name,
         kind=kind_to_proto(found.kind),
@@ -200,6 +201,8 @@ def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
         hash_property=found.hashed.get(HASH_PROPERTY),
         durable=record.durable if declared.traits.declaration else None,
         delayed=record.is_delayed,
+        holding_queue=holding_queue,
+        messages_delayed=messages_delayed,
         arguments=write_arguments(record.others).decode(),
         policy=matched.policy.name if matched.policy else None,
         effective_alternate=found.alternate or matched.definition().get(ALTERNATE),

@@ -311,6 +311,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
+        delayed_exchange=stats.delays_for,
         limits=limits,
         options=options,
         policy=policy.name if policy else None,

@@ -24,7 +24,7 @@ from sybline import limits
 from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
-from sybline.api.messaging.publish_parts import find_split_point, is_frame_cheap_to_apply, slice_frame, split_by_headers
+from sybline.api.messaging.publish_parts import find_split_point, is_frame_cheap_to_apply, slice_frame, split_by_route
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import set_outcome
@@ -156,7 +156,8 @@ class PublishStream:
             )
         first, bodies = self._check_producer_sequence(request), memoryview(data)[start:end]
         content = read_frame(request, bodies, first, self._call.caller, self._api_context.body_bytes_max)
-        if len(content.command.headers.sets) > 1 and split_by_headers(self._api_context.machine(), request, content):
+        may_differ = len(content.command.headers.sets) > 1 or len(content.command.delivery_options) > 1
+        if may_differ and split_by_route(self._api_context.machine(), request, content):
             content = read_frame(
                 request, bodies, first, self._call.caller, self._api_context.body_bytes_max, is_split=True
             )

@@ -5,6 +5,7 @@ frame's rows.
 """
 
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Final
 
 from sybline import limits
@@ -27,20 +28,26 @@ _ROW_FIELDS: Final = tuple(
 )
 
 
-def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
+def split_by_route(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
     """Duplicate each destination that routes by headers, once per distinct set of headers sent to it (R-11).
 
+    Likewise, separate the messages that a delayed exchange holds from the others (R-14).
     All messages of a destination then have the same route. Return whether `request` was modified.
 
     Raises:
         CallError: the split yields too many destinations.
     """
-    mixed = machine.vhost(content.command.caller.vhost).destinations(content.command).mixed
+    vhost = machine.vhost(content.command.caller.vhost)
+    mixed = vhost.destinations(content.command).mixed
     if not mixed:
         return False
-    numbers: dict[tuple[int, int], int] = {}  # By the original key number and the number of the header set.
-    pairs = zip([row.key_number for row in content.rows], request.header_numbers, strict=True)
-    key_numbers = [numbers.setdefault((key, each if key in mixed else -1), len(numbers)) for key, each in pairs]
+    numbers: dict[tuple[int, object], int] = {}  # By the original key number, and by what else decides the route.
+    key_numbers = []
+    for row, headers, *times in zip_longest(
+        content.rows, request.header_numbers, request.delays_ms, request.deliver_at_ms
+    ):
+        variant = (headers, vhost.has_delayed_exchanges and any(times)) if row.key_number in mixed else None
+        key_numbers.append(numbers.setdefault((row.key_number, variant), len(numbers)))
     if len(numbers) > _SPLIT_KEYS_MAX:
         text = "publish frame has {} combinations of routing key and header set; the limit is {}"
         raise invalid("headers", text, len(numbers), _SPLIT_KEYS_MAX)

@@ -93,6 +93,7 @@ def _describe_exchanges(exchanges: Sequence[pb.Exchange]) -> str:
             "ALTERNATE": each.alternate or (each.effective_alternate and f"{each.effective_alternate} (policy)") or "-",
             "FLAGS": _describe_flags(each),
             "POLICY": each.policy,
+            "DELAYED": f"{each.messages_delayed:,}" if each.delayed else "",
         }
         for each in exchanges
     ]

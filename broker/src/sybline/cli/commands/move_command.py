@@ -105,6 +105,7 @@ async def _move_and_recount_source(moves: Sequence[VhostMove], recount: Recount)
     try:
         if not problems:
             _print_notice("counting the source again")
+            problems = await asyncio.to_thread(recount.find_held_messages, {each.vhost for each in moves})
             reports = await asyncio.to_thread(recount.update_reports, reports, stop)
     except FAILURES as error:
         problems = sorted({(each.vhost, f"the last count has failed: {error}") for each in moves})

@@ -1,5 +1,5 @@
 // The page of one exchange: its rates, its bindings, and a test publish.
-import { go, link } from "./address.js";
+import { go, link, pathOf } from "./address.js";
 import { call, can, canAny, encodeBody } from "./api.js";
 import { bind, bindingTable } from "./bindings.js";
 import { polledChart } from "./chart.js";
@@ -61,6 +61,8 @@ function remove({ name, bindings }) {
 const describe = (exchange) => [
   ["Kind", describeKind(exchange)],
   ["Bindings", count(exchange.bindings)],
+  ["Delayed messages", exchange.delayed && count(Number(exchange.messages_delayed))],
+  ["They wait in", exchange.holding_queue && h("a", { href: pathOf(exchange.holding_queue) }, "its queue")],
   ["Hashed header", exchange.hash_header],
   ["Hashed property", exchange.hash_property],
   ["Alternate", exchange.alternate || (exchange.effective_alternate && `${exchange.effective_alternate} (by policy)`)],

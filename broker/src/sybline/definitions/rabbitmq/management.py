@@ -6,6 +6,7 @@ import http.client
 import socket
 import ssl
 import threading
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -17,6 +18,7 @@ import msgspec
 
 from sybline.definitions.file import FILE_BYTES_MAX, check_size
 from sybline.definitions.model import InvalidDefinitions
+from sybline.exchange_kinds import DELAYED_TYPE
 
 _Entry = TypeVar("_Entry")
 _CONNECTION_COLUMNS: Final = "vhost,user,protocol"
@@ -73,6 +75,27 @@ class RunningQueue(msgspec.Struct):
         return self.limit("delivery-limit") if self.settings("delivery-limit") else _DELIVERY_LIMIT_DEFAULT
 
 
+class RunningExchange(msgspec.Struct):
+    """An entry of /api/exchanges."""
+
+    vhost: str
+    name: str
+    type: str = ""
+    messages_delayed: int | None = None
+    nodes: int = 1  # Those of its cluster. Each has its own messages, and the API counts only those of one.
+
+    def explain_held_messages(self) -> str:
+        """Return why a delayed exchange is not known to be empty, or ""."""
+        if self.messages_delayed:
+            return f"{self.messages_delayed:,} delayed; keep the source running until they are due, and move them then"
+        if self.messages_delayed is None or self.nodes > 1:
+            return (
+                "the source does not count the delayed messages of all its nodes; once messages_delayed is 0 on each "
+                "node, or the longest delay has passed, delete the exchange there"
+            )
+        return ""
+
+
 class _QueueTotals(msgspec.Struct):
     vhost: str
     name: str
@@ -118,6 +141,7 @@ class QueuesAndConnections:
 
     queues: list[RunningQueue]
     connections: list[RunningConnection]
+    delayed_exchanges: Sequence[RunningExchange] = ()
 
 
 def _load_tls(side: str, ca: Path | None, certificate: Path | None) -> ssl.SSLContext:
@@ -194,9 +218,16 @@ class ManagementApi:
     def fetch_queues_and_connections(self) -> QueuesAndConnections:
         """Fetch the queues and connections."""
         queues = self.fetch_queues()
-        return QueuesAndConnections(
-            queues, self._get_json(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection])
-        )
+        connections = self._get_json(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection])
+        return QueuesAndConnections(queues, connections, self.fetch_delayed_exchanges())
+
+    def fetch_delayed_exchanges(self) -> list[RunningExchange]:
+        """Fetch the delayed exchanges, whose waiting messages are in no listed queue."""
+        listed = self._get_json("/api/exchanges?columns=vhost,name,type,messages_delayed", list[RunningExchange])
+        if not (delayed := [each for each in listed if each.type == DELAYED_TYPE]):
+            return []
+        nodes = len({each.node for each in self._get_json("/api/overview", _Overview).listeners})
+        return [msgspec.structs.replace(each, nodes=nodes) for each in delayed]
 
     def fetch_queues(self, vhost: str = "") -> list[RunningQueue]:
         """Fetch the queues of one virtual host, or of all."""

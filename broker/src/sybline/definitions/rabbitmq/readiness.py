@@ -69,6 +69,9 @@ def _list_traffic_omissions(converted: Conversion, traffic: QueuesAndConnections
         if queue.messages and queue.vhost in imported and queue.name not in imported[queue.vhost]:
             item = f"vhost {queue.vhost}: messages of queue {queue.name} ({queue.messages:,})"
             yield Omission(item, "their queue is not imported; let its consumers drain it on RabbitMQ")
+    for exchange in traffic.delayed_exchanges:
+        if exchange.vhost in imported and (reason := exchange.explain_held_messages()):
+            yield Omission(f"vhost {exchange.vhost}: messages of exchange {exchange.name}", reason)
     connections = Counter(
         (each.vhost, each.user, each.protocol) for each in traffic.connections if each.vhost in imported
     )

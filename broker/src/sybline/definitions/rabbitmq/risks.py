@@ -6,11 +6,13 @@ from typing import Any, Final, NamedTuple
 from sybline import limits
 from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.management import RunningQueue
+from sybline.exchange_kinds import DELAYED_TYPE
 from sybline.state_machine.declared.policy_keys import applicable_kinds
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.util.text import escape_controls
 
 _FOLLOW: Final = "keep `sybline move --follow` running"
+_DELAYED: Final = "delayed-exchange"  # The only risk that names an exchange instead of a queue.
 ADVICE: Final = {
     "ttl": f"messages expire while nobody consumes them; {_FOLLOW}, and switch consumers before producers",
     "length-limit": f"it overflows while nobody consumes it; {_FOLLOW}, and switch consumers before producers",
@@ -21,6 +23,7 @@ ADVICE: Final = {
     "dead-letters": "switch the consumers of its dead letters before its own",
     "delivery-limit": "a consumer that stops with unacked messages uses up an attempt; stop consumers gracefully",
     "large-messages": "its backlog may have a message above 4 MiB, which moves only if limits.body_bytes_max allows it",
+    _DELAYED: "its waiting messages cannot be moved; keep RabbitMQ running until they are due, and move them then",
 }
 
 
@@ -36,6 +39,7 @@ def find_risks(vhost: RabbitVhost, running: Iterable[RunningQueue]) -> Iterator[
     """Yield the risks of the queues in an export. `running` adds their backlog, if it is known."""
     backlog = {each.name: each.message_bytes or 0 for each in running if each.vhost == vhost.name}
     sections = [_compile_patterns(vhost.policies), _compile_patterns(vhost.operator_policies)]
+    yield from (Risk(vhost.name or "/", each.name, _DELAYED) for each in vhost.exchanges if each.type == DELAYED_TYPE)
     for each in vhost.queues:
         declared = each.arguments.get("x-queue-type") or each.type or vhost.default_queue_type
         if declared in ("stream", "rabbit_stream_queue"):
@@ -88,8 +92,9 @@ def describe_risks(risks: list[Risk]) -> str:
     """Return the list as text, or "" if it is empty."""
     lines = []
     for risk, advice in ADVICE.items():
+        kind = "exchange" if risk == _DELAYED else "queue"
         if queues := [
-            escape_controls(f"  vhost {each.vhost}: queue {each.queue}") for each in risks if each.risk == risk
+            escape_controls(f"  vhost {each.vhost}: {kind} {each.queue}") for each in risks if each.risk == risk
         ]:
             lines += [*queues, f"      {risk}: {advice}"]
     return "\n".join(["At risk while clients switch (see docs/rabbitmq-migration.md):", *lines]) if lines else ""

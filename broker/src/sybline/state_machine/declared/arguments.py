@@ -11,7 +11,15 @@ from typing import Any, Final, TypeVar
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER
-from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, HASH_PROPERTIES, ROUTING_KEYS_ALIAS, ExchangeKind
+from sybline.exchange_kinds import (
+    AMQP_TYPES,
+    BY_QUEUE_NAME,
+    DELAYED_KIND,
+    DELAYED_TYPE,
+    HASH_PROPERTIES,
+    ROUTING_KEYS_ALIAS,
+    ExchangeKind,
+)
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
@@ -99,7 +107,7 @@ def consumer_priority(arguments: Mapping[str, object]) -> int:
 def delay_ms(headers: Mapping[str, object]) -> int:
     """Return a message's `x-delay` if it is a positive number or numeric string, else 0, as RabbitMQ's plugin does."""
     value = headers.get(DELAY_HEADER)
-    if isinstance(value, bool) or not isinstance(value, int | float | str):
+    if isinstance(value, bool) or not isinstance(value, int | float | str | bytes):
         return 0
     try:
         number = float(value)
@@ -240,16 +248,16 @@ def from_queue_options(options: QueueOptions) -> dict[str, object]:
 
 
 def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:
-    """Return the kind of an exchange. `x-delayed-message` maps to its `x-delayed-type`, as all exchanges can delay.
+    """Return the kind of an exchange. `x-delayed-message` maps to its `x-delayed-type`.
 
     Raises:
         ValueError: the type is unknown or not supported.
     """
     _check_supported(arguments, _UNSUPPORTED_OF_EXCHANGES)
-    if type_name == "x-delayed-message":
-        type_name = _read_argument(arguments, "x-delayed-type", str) or ""
+    if type_name == DELAYED_TYPE:
+        type_name = _read_argument(arguments, DELAYED_KIND, str) or ""
         if not type_name:
-            raise _invalid("x-delayed-type", "it is required for an x-delayed-message exchange")
+            raise _invalid(DELAYED_KIND, "it is required for an x-delayed-message exchange")
     for kind, name in AMQP_TYPES.items():
         if name == type_name:
             return kind

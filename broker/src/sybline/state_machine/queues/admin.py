@@ -13,7 +13,6 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     Bind,
-    Caller,
     ConfigureQueue,
     DeclareQueue,
     DeleteQueue,
@@ -63,20 +62,10 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     if command.dead_letter and letters is not None and letters.dead_letter_of != command.name:
         return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
     added = 1 + (command.dead_letter and letters is None)
-    rejected = check_queue_limits(state, command.caller, added) or _check_binding_limits(state, command)
+    rejected = shares.check_new_queues(state, command.caller, added) or _check_binding_limits(state, command)
     if rejected is not None:
         return rejected
     return lambda: _create_queue(state, command, declared)
-
-
-def check_queue_limits(state: State, caller: Caller, added: int) -> Rejected | None:
-    """Return the rejection if the caller's virtual host has no room for this many further queues, or else None."""
-    if (rejected := shares.QUEUES.check(state, caller, added)) is not None:
-        return rejected
-    vhost = state.vhost_of(caller)
-    if (most := vhost.settings.max_queues) is not None and len(vhost.queues) + added > most:
-        return Rejected(Reason.LIMIT, "queues of the virtual host", (most,))
-    return None
 
 
 def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, command: DeclareQueue) -> Decision:
@@ -184,7 +173,7 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     if command.expected not in (None, (own_config.size, own_config.retry_limit, own_config.max_bytes, own_features)):
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)
     config, features = _read_options(queue, command)
-    for field in FIXED_FIELDS:
+    for field in features.__struct_fields__ if queue.delays_for else FIXED_FIELDS:
         if getattr(features, field) != getattr(own_features, field):
             return Rejected(Reason.OPTION_FIXED, queue.name, (field,))
     if command.definition is not None and command.definition.dead_letters != config.dead_letter:
@@ -321,6 +310,8 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
+    if queue.delays_for:
+        return Rejected(Reason.HOLDING_QUEUE, queue.name, (queue.delays_for,))
     if command.routing_key in queue.keys:
         return Done(changed=False)
     rejected = _check_binding_limits(state, command)

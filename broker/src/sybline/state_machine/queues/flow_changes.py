@@ -22,7 +22,10 @@ def _find_queue(state: State, command: ChangeQueue | ChangeGroups) -> Queue | Re
     rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
-    return state.find_queue(command.caller, command.queue) or Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    queue = state.find_queue(command.caller, command.queue)
+    if queue is not None and queue.delays_for:
+        return Rejected(Reason.HOLDING_QUEUE, queue.name, (queue.delays_for,))
+    return queue or Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
 
 
 def _check_changes(changes: OptionChanges, allowed: tuple[str, ...]) -> None:

@@ -59,10 +59,11 @@ def apply_matching_policies(state: State, queue: Queue, *, is_new: bool = False)
 def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
     """Return the policies that match a queue, and the estimated CPU cost of matching them.
 
-    Policies do not apply to a queue's built-in dead-letter queue, or to a direct reply-to queue.
+    Policies do not apply to a queue's built-in dead-letter queue, a holding queue, or a direct reply-to queue.
     """
     name = queue.name
-    if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
+    is_built_in = queue.dead_letter_of or queue.delays_for or name.startswith(limits.DIRECT_REPLY_TO)
+    if not (policies.weight or any(queue.policies)) or is_built_in:
         return NO_MATCH, 1
     kind = declared.type.kind
     return policies.match(name, kind), MATCH_STEPS + policies.match_cost(name, kind)

@@ -35,7 +35,7 @@ class QueueCounters(Struct, array_like=True, forbid_unknown_fields=True):
     settled: int = 0
     returned: int = 0  # Leases that ended without an ack, reject or purge.
     over_limit: int = 0  # Requeued at the attempt limit, because there is no dead-letter queue (N-3).
-    redriven: int = 0  # moved out by redrive
+    redriven: int = 0  # moved out by redrive, or routed by a delayed exchange
     dead_lettered: dict[str, int] = {}  # moved to the dead-letter queue, by reason; parked ones do not count yet
     removed: dict[str, int] = {}  # removed without an ack, by reason
     refused: dict[str, int] = {}  # Messages of rejected publishes, by reason.
@@ -72,6 +72,7 @@ class Queue(QueueMessages):
         "dead_letter_of",
         "dead_letters",
         "declared",
+        "delays_for",
         "deleted",
         "found_keys",
         "has_job_defaults",
@@ -117,6 +118,7 @@ class Queue(QueueMessages):
             self.history = StreamHistory()
             self.config = self.history.effective_limits(config)
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
+        self.delays_for = ""  # For a holding queue, its delayed exchange; see `holding_queues.py`.
         self.source: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
         self.keys: dict[str, None] = {}  # routing keys bound to it

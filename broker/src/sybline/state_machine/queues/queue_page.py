@@ -90,6 +90,7 @@ class QueuePage(Stored, frozen=True):
     error_trimming: Trimming | None = None
     unique_rules: tuple[_PageNumbers, ...] = ()
     has_job_defaults: bool = False
+    delays_for: str = ""
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -105,6 +106,7 @@ class QueuePage(Stored, frozen=True):
         "unique": versions.UNIQUE_JOBS,
         "unique_rules": versions.OWN_UNIQUE_RULES,
         "group_limits": versions.GROUP_LIMITS,
+        "delays_for": versions.ROUTING_WHEN_DUE,
         "error_trimming": versions.ERROR_BUDGET,
         "has_job_defaults": versions.JOB_DEFAULTS,
     }
@@ -127,6 +129,7 @@ class PagedQueue(Queue):
             name=self.name,
             config=self.config,
             dead_letter_of=self.dead_letter_of,
+            delays_for=self.delays_for,
             source=self.source.name if self.source is not None else "",
             producers=sorted_names(self.producers),
             consumers=sorted_names(self.consumers),
@@ -184,6 +187,7 @@ class PagedQueue(Queue):
         if saved.policies is not None:
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
+        queue.delays_for = saved.delays_for
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
         queue.consumers = None if saved.consumers is None else frozenset(saved.consumers)
@@ -303,7 +307,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.history is None else queue.history.dump(expand)),
         *(() if queue.throttle is None else (queue.throttle,)),
         *(() if queue.turns is None else queue.turns.dump(expand)),
-        *filter(None, (queue.deleted, queue.has_job_defaults)),
+        *filter(None, (queue.deleted, queue.has_job_defaults, queue.delays_for)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),

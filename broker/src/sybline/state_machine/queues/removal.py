@@ -8,6 +8,7 @@ from typing import Final, Literal
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues import side_tables
+from sybline.state_machine.queues.dead_lettering.deaths import DUE
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, add_count
@@ -48,7 +49,7 @@ def remove(
     counters = queue.counters
     if reason == ACKED:
         counters.settled += messages
-    elif reason == REDRIVEN:
+    elif reason in (REDRIVEN, DUE):
         counters.redriven += messages
     elif messages:
         add_count(counters.dead_lettered if moved_to else counters.removed, reason, messages)

@@ -72,6 +72,7 @@ class QueueStats(Struct, frozen=True):
     policies: PolicyMatch = NO_MATCH
     has_job_defaults: bool = False
     retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
+    delays_for: str = ""  # For a holding queue, its delayed exchange.
     stream: StreamStats | None = None
     throttle: Throttle | None = None
     expiring: int = 0  # The messages that have a TTL.
@@ -172,6 +173,7 @@ def _stats(queue: Queue) -> QueueStats:
         name=queue.name,
         size=config.size,
         retry_limit=config.retry_limit,
+        delays_for=queue.delays_for,
         max_bytes=config.max_bytes,
         dead_letters=queue.dead_letters.name if queue.dead_letters is not None else "",
         source=queue.source.name if queue.source is not None else "",

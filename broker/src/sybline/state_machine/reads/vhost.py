@@ -175,13 +175,26 @@ class VhostReads:
         """Return whether any exchange routes by message headers."""
         return self._vhost.exchanges.header_readers > 0
 
+    @property
+    def has_delayed_exchanges(self) -> bool:
+        return self._vhost.exchanges.delayed > 0
+
+    def is_holding_queue(self, name: str) -> bool:
+        """Return whether a queue has the waiting messages of a delayed exchange."""
+        return (found := self._vhost.queues.get(name)) is not None and bool(found.delays_for)
+
+    def held_messages(self, exchange: str) -> tuple[str, int]:
+        """Return the name of a delayed exchange's holding queue, or "", and the number of its messages."""
+        queue = self._vhost.holding_queue(exchange)
+        return ("", 0) if queue is None else (queue.name, queue.total)
+
     def routing_headers(self, routing_key: str, exchange: str, stored: bytes) -> bytes:
         """Return the encoded headers `stored` if routing depends on them, or else b""."""
         return self._vhost.routing_headers(exchange, routing_key, stored)
 
     def destinations(self, command: Enqueue) -> Destinations:
         """Return the destinations of a well-formed publish."""
-        return find_destinations(self._vhost, command)
+        return find_destinations(self._vhost, command, self._state.version)
 
     def trace(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[tracing.Hop], bool]:
         """Return the hops that a message would take, depth first, and whether the list is complete."""

@@ -194,6 +194,8 @@ def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
         return history
     if (target := state.find_queue(command.caller, command.target)) is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
+    if target.delays_for:
+        return Rejected(Reason.HOLDING_QUEUE, target.name, (target.delays_for,))
     if rejected := decide(state, command.caller, AddToQueue(target.name, Action.REDRIVE_QUEUE)):
         return rejected
     if target.history is not None:

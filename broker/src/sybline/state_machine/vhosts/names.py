@@ -5,6 +5,7 @@ default virtual host the qualified name equals the plain one, so data from befor
 """
 
 from functools import lru_cache
+from hashlib import blake2b
 from typing import Final, NewType
 
 from sybline import limits
@@ -48,3 +49,12 @@ def token_user_name(account: str, index: int) -> str:
 def account_of(user: str) -> str:
     """Strip the `:index` suffix from the name of a JWT login's temporary user (J-2). Other names are unchanged."""
     return user.rpartition(":")[0] if user.count(":") == 2 else user
+
+
+def holding_queue_name(exchange: str) -> str:
+    """Return the name of the queue for a delayed exchange. One that would be too long ends in a hash instead."""
+    name = (limits.HOLDING_QUEUE_PREFIX + exchange).encode()
+    if len(name) > limits.QUEUE_NAME_BYTES_MAX:
+        digest = blake2b(name, digest_size=8).hexdigest().encode()
+        name = name[: limits.QUEUE_NAME_BYTES_MAX - len(digest)] + digest
+    return name.decode(errors="ignore")

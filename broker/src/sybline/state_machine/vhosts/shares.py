@@ -100,6 +100,16 @@ OWNED_ROLES: Final = SharedLimit(
 ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)
 
 
+def check_new_queues(state: State, caller: Caller, added: int) -> Rejected | None:
+    """Return a rejection unless the cluster and the caller's virtual host have room for more queues."""
+    vhost = state.vhost_of(caller)
+    if (rejected := QUEUES.check(state, caller, added)) is not None:
+        return rejected
+    if (most := vhost.settings.max_queues) is not None and len(vhost.queues) + added > most:
+        return Rejected(Reason.LIMIT, "queues of the virtual host", (most,))
+    return None
+
+
 def highest_limit_usage_percent(state: State, vhost: Vhost) -> int:
     """Return a virtual host's highest usage of any cluster-wide limit, as a percentage rounded down."""
     return max([100 * each.used(state, vhost) // each.most() for each in ALL])

@@ -19,6 +19,7 @@ from sybline.state_machine.queues.routing.exchanges import Exchanges
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.names import holding_queue_name
 from sybline.state_machine.vhosts.policies import Policies
 
 _OWNERS_PER_PAGE: Final = 64
@@ -85,10 +86,15 @@ class Vhost:
             return self._route_with_cc(exchange, routing_key, headers)
         return self._route_key(exchange, routing_key, headers)
 
+    def holding_queue(self, exchange: str) -> Queue | None:
+        """Return the queue in which the messages of a delayed exchange wait, if it has one yet."""
+        queue = self.queues.get(holding_queue_name(exchange))
+        return queue if queue is not None and queue.delays_for == exchange else None
+
     def _route_key(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
         if exchange == BY_QUEUE_NAME:
             queue = self.queues.get(routing_key)
-            return () if queue is None else (queue,)
+            return () if queue is None or queue.delays_for else (queue,)
         return self.exchanges.route(exchange, routing_key, headers) if exchange else self.routing.keys.get(routing_key)
 
     def _route_with_cc(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:

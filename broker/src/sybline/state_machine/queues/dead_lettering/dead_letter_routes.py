@@ -112,7 +112,9 @@ def target_by_queue_name(vhost: Vhost, name: str, source: QueueType) -> Queue | 
     This applies if the routing key `name` has no bindings, or if the source queue's type sets `dead_letters_by_name`.
     """
     named = vhost.queues.get(name)
-    if named is None or name in named.keys or not (source.dead_letters_by_name or name not in vhost.routing.keys):
+    if named is None or named.delays_for:
+        return None
+    if name in named.keys or not (source.dead_letters_by_name or name not in vhost.routing.keys):
         return None
     return named
 

@@ -10,6 +10,7 @@ DELIVERY_LIMIT: Final = "delivery_limit"
 DISCARDED: Final = "discarded"
 EXPIRED: Final = "expired"
 OVERFLOW: Final = "overflow"
+DUE: Final = "due"  # No death: a message leaves its delayed exchange by the same rules, but gets no history.
 BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
 Route: TypeAlias = tuple[str, str]  # An exchange and a routing key.
 

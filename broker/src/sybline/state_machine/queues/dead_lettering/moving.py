@@ -12,7 +12,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.queues import removal, side_tables, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
-from sybline.state_machine.queues.dead_lettering.deaths import EXPIRED, DeadLetterInfo, add_death
+from sybline.state_machine.queues.dead_lettering.deaths import DUE, EXPIRED, DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.queue import Queue, add_count
@@ -165,9 +165,21 @@ def _route_dead_letter(
             add_count(target.counters.refused, overflow.SKIPPED, 1)
         else:
             kept = measured if measured is marks or retention.counts_all_headers(target) else marks
-            append_moved_message(state, target, position, size_bytes, kept, dead_letter_info, arrivals)
+            info = None if reason == DUE else dead_letter_info
+            if info is None:
+                _count_as_publish(state, target, position, kept)
+            append_moved_message(state, target, position, size_bytes, kept, info, arrivals)
     plan.count_misses()
     return True
+
+
+def _count_as_publish(state: State, target: Queue, position: int, marks: MessageAttributes) -> None:
+    """Prepare a queue for a message from a delayed exchange, which is no dead letter there."""
+    target.counters.published += 1
+    target.counters.moved_in -= 1
+    state.count_copies(target.vhost, 1)  # The holding queue has counted it.
+    if marks.routing_key is None and target.options.keeps_routing_keys:  # Only the log has its CC keys.
+        target.keys_kept_from = max(target.keys_kept_from, position + 1)
 
 
 def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _MovePlan:
@@ -178,7 +190,7 @@ def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_lette
         may_drop = queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters
         return _MovePlan(() if may_drop else (ROUTES,), has_route=False)
     takers, skippers, duplicate_in = [], [], []
-    rule = uniqueness.carried_rule(queue, key) if dead_letter_info.reason == EXPIRED else None
+    rule = uniqueness.carried_rule(queue, key) if dead_letter_info.reason in (EXPIRED, DUE) else None
     for each in routed:
         if dead_letter_info.closes_cycle(each.name):
             continue

@@ -36,8 +36,8 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
         # The first attempt has moved the last dead letter.
         is_retry = before.count and state.version >= versions.REDRIVE_BEHIND_EXCHANGES
         return before if is_retry else Rejected(Reason.NOT_DEAD_LETTER, source.name)
-    if command.target and command.target not in named:
-        return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
+    if command.target and (rejected := _check_target(command.target, named.get(command.target))) is not None:
+        return rejected
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
     has_messages = source.ready or (source.turns is not None and source.blocked)
     if amount <= 0 or not has_messages or command.target == source.name:
@@ -60,6 +60,12 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
         return Moved(total)
 
     return change
+
+
+def _check_target(name: str, target: Queue | None) -> Rejected | None:
+    if target is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, name)
+    return Rejected(Reason.HOLDING_QUEUE, name, (target.delays_for,)) if target.delays_for else None
 
 
 def has_exchange_routed_dead_letters(state: State, queue: Queue) -> bool:

@@ -31,6 +31,7 @@ from sybline.state_machine.queues.enqueue.parts import (
 )
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.routing import holding_queues
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
@@ -101,15 +102,66 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             return state.producers.reply_to(user, producer, command.sequence)
         if command.after != last:
             return Rejected(Reason.FRAME_MISSING, values=(last, command.after))
-    has_key = bool(
-        command.idempotency_key and command.delivery_options
-    )  # Marks keep it from members that would ignore it (P-8).
-    if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
+    if _has_idempotency_key(command) and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
     vhost = state.vhost_of(command.caller)
     if (uncounted_bytes := header_counting_threshold(state, vhost)) is not None:
         parts = with_header_sizes(parts, command.headers, uncounted_bytes)
-    destinations = find_destinations(vhost, command)
+    destinations = find_destinations(vhost, command, state.version)
+    if destinations.held:
+        return _decide_held_frame(state, meta, command, destinations, parts)
+    return _decide_routed_frame(state, meta, command, destinations, parts)
+
+
+def _decide_held_frame(
+    state: State, meta: Meta, command: EnqueueFrame, destinations: Destinations, parts: list[SameKeyMessages]
+) -> Decision:
+    """Handle a frame with messages for delayed exchanges, which may need their holding queues first (R-14)."""
+    vhost, now_ms = state.vhost_of(command.caller), state.timer_ms
+    # A time in the past takes the same way, because a key has only one route.
+    parts = [
+        each._replace(due_ms=now_ms) if not each.due_ms and each.run.key_number in destinations.held else each
+        for each in parts
+    ]
+    held = map(destinations.of, sorted(destinations.held))
+    if not (lacking := [each for each in held if holding_queues.list_missing(vhost, each)]):
+        return _decide_routed_frame(state, meta, command, destinations, parts)
+
+    def change() -> AnyReply:
+        holding_queues.delete_unused(state, vhost)
+        for destination in lacking:
+            if _check_held_publish(state, command.caller, destination) is None:
+                for exchange in holding_queues.list_missing(vhost, destination):
+                    holding_queues.create(state, vhost, exchange)
+        return _decide_routed_frame(state, meta, command, destinations, parts)()
+
+    return change
+
+
+def _check_held_publish(state: State, caller: Caller, destination: tuple[str, str, bytes]) -> Rejected | None:
+    """The access lists of the queues that are bound now apply, because a due message has no user."""
+    vhost = state.vhost_of(caller)
+    denied = decide(state, caller, Publish(Action.SUBMIT_BATCHED_MESSAGES, *destination, vhost.route(*destination)))
+    return denied or holding_queues.check_creation(state, caller, holding_queues.list_missing(vhost, destination))
+
+
+def _find_queues_of_key(state: State, destinations: Destinations, number: int) -> tuple[Queue, ...] | Rejected:
+    caller = destinations.command.caller
+    exchange, key, headers = destination = destinations.of(number)
+    if number in destinations.held:
+        return _check_held_publish(state, caller, destination) or destinations.queues_of(state.vhost_of(caller), number)
+    return find_queues(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
+
+
+def _has_idempotency_key(command: EnqueueFrame) -> bool:
+    """Delivery options keep a key from members that would ignore it (P-8)."""
+    return bool(command.idempotency_key and command.delivery_options)
+
+
+def _decide_routed_frame(
+    state: State, meta: Meta, command: EnqueueFrame, destinations: Destinations, parts: list[SameKeyMessages]
+) -> Effect:
+    user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
     by_key: dict[int, list[SameKeyMessages]] = defaultdict(list)
     for part in parts:
         by_key[part.run.key_number].append(part)
@@ -133,7 +185,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         if rejections or skips:
             _count_queue_full_rejections(state, command, destinations, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
-        if has_key and not rejections:
+        if _has_idempotency_key(command) and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         if isinstance(command, EnqueuePart):
             keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
@@ -163,7 +215,7 @@ def _route_keys(
     stored_runs = steps = added_bytes = 0
     has_delays = any(part.due_ms for part in parts)
     for number, of_key in by_key.items():
-        exchange, key, headers = destination = destinations.of(number)
+        exchange, _, headers = destination = destinations.of(number)
         if exchange or headers:
             if steps > limits.FRAME_ROUTE_STEPS_MAX:
                 over_budget = Rejected(Reason.ROUTING_BUDGET_EXCEEDED, values=(limits.FRAME_ROUTE_STEPS_MAX,))
@@ -175,7 +227,7 @@ def _route_keys(
         if number in destinations.mixed:
             rejections[number] = KeyRejected(number, Rejected(Reason.ROUTES_CHANGED, exchange))
             continue
-        found = find_queues(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
+        found = _find_queues_of_key(state, destinations, number)
         rejected, queues = (found, vhost.route(*destination) or ()) if isinstance(found, Rejected) else (None, found)
         runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _, _ in of_key])
         stored_runs += runs * len(queues)
@@ -268,7 +320,7 @@ def _count_queue_full_rejections(
             queue = state.vhost_of(command.caller).queues[rejected.subject]
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
         elif rejected.reason is Reason.VHOST_FULL:
-            queues = state.vhost_of(command.caller).route(*destinations.of(number)) or ()
+            queues = destinations.queues_of(state.vhost_of(command.caller), number)
             _count_vhost_full_rejections(state, dict.fromkeys(queues, messages[number]), rejected)
 
 

@@ -13,7 +13,9 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.metadata.sizes import OWN_SIZES, merge_size_runs
-from sybline.state_machine.queues import side_tables
+from sybline.state_machine.queues import removal, side_tables
+from sybline.state_machine.queues.dead_lettering.deaths import DUE
+from sybline.state_machine.queues.dead_lettering.wait_lists import TICK
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.key_table import Row
@@ -111,7 +113,7 @@ def _release_due_in_queue(state: State, queue: Queue, budget: int) -> int:
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
     positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
-    if queue.history is not None:
+    if queue.history is not None or queue.delays_for:
         for row in rows:
             _store_due_range(state, queue, row[0], row)
         return _MARKED_COST + cost * len(positions)
@@ -131,7 +133,8 @@ def release_early(state: State, queue: Queue, position: int) -> bool:
     assert key is not None, "a command names far fewer messages than an entry has keys"
     queue.marked.schedule.remove(position, position + 1)
     _store_due_range(state, queue, key, row)
-    queue.moves.extend(key, [position])
+    if not queue.delays_for:
+        queue.moves.extend(key, [position])
     state.waits.wake(queue.number)
     return True
 
@@ -155,6 +158,10 @@ def _append_due_messages(state: State, queue: Queue, key: int, rows: list[Row], 
 
 def _store_due_range(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
+    if queue.delays_for:  # They keep their sort keys, and so their TTLs, until a tick routes them.
+        removal.park(state, queue, MessageRange(position, messages, size_bytes, _enqueue_time_s(state)), DUE)
+        state.waits.set_awaited_events(queue.number, (*state.waits.awaited_events(queue.number), TICK))
+        return
     own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
     marks = queue.attributes_of(position)
     arrivals = side_tables.copy_rows(queue, position, position + messages, "due")

@@ -66,7 +66,7 @@ class PublishWriter:
         for part in parts:
             number = part.run.key_number
             if number not in routes and not self.is_rest_rejected(number):
-                routes[number] = self._vhost.route(*self._destinations.of(number)) or ()
+                routes[number] = self._destinations.queues_of(self._vhost, number)
             self.store(part, routes.get(number, ()))
 
     def is_rest_rejected(self, number: int) -> bool:
@@ -173,7 +173,7 @@ def _try_store_delayed_fast_path(
 ) -> bool:
     """Fast path for messages whose only option is a delay. Return False, with no change, if it does not apply."""
     vhost = state.vhost_of(destinations.command.caller)
-    routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
+    routes = {number: destinations.queues_of(vhost, number) for number in {part.run.key_number for part in parts}}
     rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)
     copies = 0
     for run, own_sizes, delivery_options, due_ms, header_bytes in parts:

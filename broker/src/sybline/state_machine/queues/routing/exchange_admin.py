@@ -22,7 +22,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authenticate, authorise, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ChangeBinding, DefineExchange
-from sybline.state_machine.queues.routing import matching, topics
+from sybline.state_machine.queues.routing import holding_queues, matching, topics
 from sybline.state_machine.queues.routing.exchanges import UNKNOWN_ARGUMENTS, Binding, Exchange, ExchangeTraits
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
@@ -103,7 +103,13 @@ def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -
     exchanges = state.vhost_of(command.caller).exchanges
     if command.name not in exchanges.named:
         return _ALREADY
-    return _as_effect(partial(exchanges.remove, command.name))
+
+    def remove() -> None:
+        exchanges.remove(command.name)
+        if (vhost := state.vhost_of(command.caller)).holding_queue(command.name) is not None:
+            holding_queues.delete_unused(state, vhost)
+
+    return _as_effect(remove)
 
 
 # --- bindings ---
@@ -119,6 +125,8 @@ def _find_binding(state: State, command: AddBinding | RemoveBinding) -> Binding 
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.destination)
     if not command.to_exchange and command.destination not in vhost.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.destination)
+    if not command.to_exchange and (exchange := vhost.queues[command.destination].delays_for):
+        return Rejected(Reason.HOLDING_QUEUE, command.destination, (exchange,))
     return Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
 
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
+from sybline.exchange_kinds import DELAYED_KIND, FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
@@ -72,8 +72,10 @@ class _Route(NamedTuple):
     queues: tuple[Queue, ...]
     steps: int
     reads_headers: bool = False
+    held_by: tuple[str, ...] = ()  # The delayed exchanges at which it ends.
 
 
+_RouteKey: TypeAlias = tuple[str, str, bytes] | tuple[str, str, bytes, bool]  # The arguments of `_find_route`.
 _NO_TRAITS: Final = ExchangeTraits()
 _NOWHERE: Final = _Route((), 0)
 
@@ -85,6 +87,7 @@ class Exchange:
         "alternate",
         "bindings",
         "hashed",
+        "is_delayed",
         "kept_until_ms",
         "keys",
         "kind",
@@ -103,6 +106,8 @@ class Exchange:
         self.kind = kind
         self.alternate = alternate  # It may name an exchange that does not exist.
         self.bindings = 0
+        declaration = traits.declaration
+        self.is_delayed = DELAYED_KIND.encode() in declaration and DELAYED_KIND in read_declaration(declaration)
         self.hashed = (
             hash_source_argument(kind, read_declaration(traits.declaration)) if kind == "consistent_hash" else {}
         )
@@ -210,6 +215,7 @@ class Exchanges:
         "_predeclared",
         "_queues",
         "bindings",
+        "delayed",
         "header_readers",
         "matches_copies",
         "named",
@@ -221,12 +227,13 @@ class Exchanges:
         """`queues` and `policies` belong to the virtual host. This object never modifies them."""
         self._queues, self._policies, self._caches = queues, policies, caches
         self.header_readers = 0  # The number of exchanges that read headers.
+        self.delayed = 0  # The number of delayed exchanges.
         self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
         self.bindings: Table[Binding, Variants] = Table(_ROWS_PER_PAGE, _encode_bindings)
         self.variants = 0  # Of all bindings.
         self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
         self.patterns = 0  # The sum of the distinct wildcard patterns of each exchange.
-        self._cache: dict[tuple[str, str, bytes], _Route] = {}
+        self._cache: dict[_RouteKey, _Route] = {}
         self.set_version(version)
 
     def set_version(self, version: int) -> None:
@@ -246,31 +253,41 @@ class Exchanges:
 
         The result is empty if routing exceeds the cost limit ROUTE_STEPS_MAX.
         """
-        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
+        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route((exchange, routing_key, headers))
         return None if route is None else route.queues
 
     def routing_cost(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
         """Estimate the CPU cost of routing a message. Cache hits cost the same, so that all members agree."""
-        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
+        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route((exchange, routing_key, headers))
         return 0 if route is None else route.steps
 
     def reads_headers(self, exchange: str, routing_key: str) -> bool:
         """Return whether a route depends on the headers of its message."""
         if not self.header_readers:
             return False
-        route = self._cache.get((exchange, routing_key, b"")) or self._cache_route(exchange, routing_key, b"")
+        route = self._cache.get((exchange, routing_key, b"")) or self._cache_route((exchange, routing_key, b""))
         return route is not None and route.reads_headers
 
-    def _cache_route(self, exchange: str, routing_key: str, headers: bytes) -> _Route | None:
+    def route_delayed(
+        self, exchange: str, routing_key: str, headers: bytes
+    ) -> tuple[tuple[Queue, ...], tuple[str, ...]]:
+        """Return the queues that a delayed message enters now, and the delayed exchanges that hold it (R-14)."""
+        key = exchange, routing_key, headers, True
+        route = self._cache.get(key) or self._cache_route(key) or _NOWHERE
+        return route.queues, route.held_by
+
+    def _cache_route(self, key: _RouteKey) -> _Route | None:
+        exchange, _, headers = key[:3]
         if exchange not in self.named and not (self._policies.alternates_cost.weight and exchange in self._predeclared):
             return _NOWHERE if exchange in self._predeclared else None
-        route = self._find_route(exchange, routing_key, headers)
-        self._caches.make_room(self._cache, len(route.queues), len(headers))
-        self._cache[exchange, routing_key, headers] = route
+        route = self._find_route(*key)
+        self._caches.make_room(self._cache, len(route.queues) + len(route.held_by), len(headers))
+        self._cache[key] = route
         return route
 
-    def _find_route(self, first: str, routing_key: str, headers: bytes) -> _Route:
+    def _find_route(self, first: str, routing_key: str, headers: bytes, is_delayed: bool = False) -> _Route:
         names: set[str] = set()
+        held_by = []
         visited = {first}
         waiting = [first]
         steps, reads_headers = 0, False
@@ -278,6 +295,9 @@ class Exchanges:
         while waiting:
             exchange = self.find(waiting.pop())
             assert exchange is not None
+            if is_delayed and exchange.is_delayed:
+                held_by.append(exchange.name)
+                continue
             bindings, own_steps = exchange.match(routing_key, headers, copies)
             steps += own_steps
             reads_headers |= exchange.reads_headers
@@ -295,7 +315,7 @@ class Exchanges:
                     visited.add(name)
                     waiting.append(name)
         queues = tuple(sorted((self._queues[name] for name in names), key=attrgetter("number")))
-        return _Route(queues, steps, reads_headers)
+        return _Route(queues, steps, reads_headers, tuple(sorted(held_by)))
 
     def alternate_of(self, exchange: Exchange) -> str:
         """Return an exchange's alternate exchange, from its declaration or else from its policy (V-6)."""
@@ -322,6 +342,7 @@ class Exchanges:
         """Store an exchange whose name is not in use."""
         self.named.put(exchange.name, exchange)
         self.header_readers += exchange.reads_headers
+        self.delayed += exchange.is_delayed
         self.clear_cache()  # It may be the alternate of another exchange.
 
     def set_alternate(self, name: str, alternate: str) -> None:
@@ -345,6 +366,7 @@ class Exchanges:
                     doomed.append(binding.exchange)
             self.named.remove(exchange.name)
             self.header_readers -= exchange.reads_headers
+            self.delayed -= exchange.is_delayed
         self.clear_cache()
 
     def bind(self, binding: Binding, variants: Variants = UNKNOWN_ARGUMENTS) -> None:
@@ -454,6 +476,7 @@ class Exchanges:
             self.named.load(named, reader, _decode_exchanges)
             self.bindings.load(bindings, reader, _decode_bindings)
             self.header_readers = sum([each.reads_headers for each in self.named.values()])
+            self.delayed = sum([each.is_delayed for each in self.named.values()])
             for binding in self.bindings:
                 self._index(binding)
 
@@ -473,5 +496,6 @@ class Exchanges:
         assert len(self.bindings) == sum(map(len, self._incoming.values()))
         assert self.variants == sum(map(len, self.bindings.values()))
         assert self.header_readers == sum(exchange.reads_headers for exchange in self.named.values())
+        assert self.delayed == sum(exchange.is_delayed for exchange in self.named.values())
         for destination, route in self._cache.items():
             assert route == self._find_route(*destination), "no cached route is stale"
