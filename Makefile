@@ -286,6 +286,8 @@ BENCH.peers = tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--r
 BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))
 ## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 45 minutes; takes parts, N=jobs
 BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--jobs $(N))
+## 1,000 periodic jobs that three schedulers send in the same minute
+BENCH.schedules = tests.bench.schedules
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n

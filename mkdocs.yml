@@ -75,6 +75,7 @@ nav:
       - streams.md
       - ttl.md
       - delayed-messages.md
+      - periodic-jobs.md
       - overflow.md
       - priorities.md
       - ordering.md
@@ -161,6 +162,7 @@ nav:
           - reference/flow-control.md
           - reference/group-limits.md
           - reference/unique-jobs.md
+          - reference/schedules.md
           - reference/streams.md
           - reference/amqp.md
           - amqp-differences.md

@@ -124,7 +124,7 @@ def test_none_values_and_a_slightly_negative_delay_give_default_options() -> Non
 
 def test_a_misspelt_amqp_argument_is_logged() -> None:
     with capture_logs() as logs:
-        warn_of_misspelled_arguments("q", ["X-Message-TTL", "message-ttl", "x-message-ttl", "x-own"])
+        warn_of_misspelled_arguments("q", dict.fromkeys(["X-Message-TTL", "message-ttl", "x-message-ttl", "x-own"]))
     assert [each["argument"] for each in logs] == ["X-Message-TTL", "message-ttl"]
 
 

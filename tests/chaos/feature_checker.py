@@ -10,7 +10,7 @@ credit until then. A message is "expired but delivered" if its TTL had passed by
 import itertools
 import math
 from bisect import bisect_left
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -40,6 +40,7 @@ class Sent:
     priority: int = 0
     group: str = ""
     unique_key: str = ""
+    occurrence: str = ""  # its due time, if it is a periodic job
     duplicate_in: tuple[str, ...] = ()  # the queues that its confirm named as having dropped it
 
 
@@ -90,6 +91,7 @@ def check(ledger: Ledger) -> list[Finding]:
         *_check_priorities(ledger, copies),
         *_check_limits(ledger, copies),
         *_check_unique_keys(ledger, copies),
+        *_check_occurrences(ledger),
     ]
 
 
@@ -192,11 +194,24 @@ def _check_unique_keys(ledger: Ledger, copies: dict[Copy, list[Receipt]]) -> Ite
                 if ledger.sent[other].confirmed_s < one_until_s and ledger.sent[one].confirmed_s < other_until_s:
                     yield NOT_UNIQUE, f"{queue} stored both {one} and {other}"
         for tag, sent in ledger.sent.items():
-            if queue in sent.duplicate_in and not any(
-                ledger.sent[other].began_s < sent.confirmed_s and sent.began_s < free_s
-                for other, _, free_s in stored[sent.unique_key]
+            if (
+                queue in sent.duplicate_in
+                and not sent.occurrence
+                and not any(
+                    ledger.sent[other].began_s < sent.confirmed_s and sent.began_s < free_s
+                    for other, _, free_s in stored[sent.unique_key]
+                )
             ):
                 yield WRONGLY_DROPPED, f"no message had the key of {tag} in {queue}"
+
+
+def _check_occurrences(ledger: Ledger) -> Iterator[Finding]:
+    """Of the messages for one occurrence, exactly one is delivered once any is confirmed."""
+    received = {each.tag for each in ledger.receipts}
+    runs = Counter(sent.occurrence for tag, sent in ledger.sent.items() if tag in received)
+    for due in {each.occurrence for each in ledger.sent.values() if each.occurrence and each.confirmed_s < math.inf}:
+        if runs[due] != 1:
+            yield NOT_UNIQUE if runs[due] else WRONGLY_DROPPED, f"the occurrence {due} ran {runs[due]} times"
 
 
 def _first_s(receipts: list[Receipt]) -> float:

@@ -14,6 +14,7 @@ from tests.chaos import feature_topology as topology
 from tests.chaos.feature_checker import Ledger, Receipt, Sent
 from tests.chaos.feature_topology import QueuePlan
 from tests.support.checker import OK, History, Publish
+from tests.support.schedules import occurrence
 from tests.support.waiting import HANG_S, wall_clock_s
 
 PAUSE_S = 0.04  # between two steps of a publisher
@@ -47,6 +48,7 @@ class FeatureLoad:
         steps = [self._route, self._delay, self._expire, self._crowd, self._prioritise, self._ask, self._use_temporary]
         if self._has_flow_control:
             steps += [self._exceed_limits, self._pause, self._pause_group, self._repeat_keys, self._repeat_keys]
+            steps += [self._remind, self._send_occurrence, self._send_occurrence]
         steps.append(lambda: self._publish("single", lane="all"))
         steps += [lambda name=f"g{n}": self._publish("groups", lane=name, group=name) for n in range(GROUPS)]
         return [self._repeat(step) for step in steps]
@@ -81,6 +83,7 @@ class FeatureLoad:
             priority=options.get("priority", 0),
             group=options.get("group", ""),
             unique_key=options.get("unique_key", ""),
+            occurrence=options.get("headers", {}).get("x-sybline-due", ""),
         )
         try:
             skipped = await self._publishing.publish(key, tag.encode(), **options) or sybline.Skipped()
@@ -108,6 +111,13 @@ class FeatureLoad:
         delay_s = self._rng.uniform(0.01, DELAY_S_MAX)
         await self._publish("delays", delay=delay_s)
         await self._publish("delays", deliver_at=datetime.fromtimestamp(wall_clock_s() + delay_s, UTC))
+
+    async def _remind(self) -> None:
+        await self._publish("reminders", exchange=topology.LATER, delay=self._rng.uniform(0.01, DELAY_S_MAX))
+
+    async def _send_occurrence(self) -> None:
+        due_ms = int(wall_clock_s() * 5) * 200 - 30_000  # After a restart, the cluster's clock is behind for a moment.
+        await self._publish("periodic", headers=occurrence(due_ms, due_ms + 200))
 
     async def _expire(self) -> None:
         ttls_s = [self._rng.choice((None, self._rng.uniform(0.06, 2 * topology.QUEUE_TTL_S))) for _ in range(3)]

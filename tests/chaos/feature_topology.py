@@ -67,9 +67,21 @@ QUEUES = {
     ),
     "once": QueuePlan({**_BACKOFF, "unique_until": "ack"}, consumers=2, prefetch=1, work_s=0.1, nack_share=0.1),
     "timed": QueuePlan({"unique_for_ms": 1_000}),
+    "periodic": QueuePlan(),
+    "reminders": QueuePlan({"max_messages": 2}),  # Due messages often find it full.
     "dead": QueuePlan(prefetch=50),
 }
-FLOW_CONTROLLED = ("rated", "fair", "paused", "tenants", "once", "timed")  # They need state version 6 or 7.
+FLOW_CONTROLLED = (
+    "rated",
+    "fair",
+    "paused",
+    "tenants",
+    "once",
+    "timed",
+    "periodic",
+    "reminders",
+)  # From state version 6 on.
+LATER, HELD = "later", "amq.delayed.later"  # A delayed exchange, and its holding queue.
 EXCEPTIONS = {("tenants", "vip"): {"rate_limit": 10, "rate_burst": 3, "max_unacked": 1}}  # By queue and group.
 CROWDED = "crowded"  # a fanout exchange
 CROWDED_QUEUES = ("drops", "skips")

@@ -8,11 +8,13 @@ from pathlib import Path
 
 import sybline
 from sybline.client.status import log as client_log
+from sybline.v1.exchanges_pb2 import CreateExchangeRequest
 from tests.chaos import feature_topology as topology
 from tests.chaos.feature_checker import Finding, check, summarise
 from tests.chaos.feature_load import FeatureLoad
 from tests.chaos.rounds import Chaos, Plan
 from tests.chaos.run import run_rounds
+from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.digests import digests_of
 from tests.support.waiting import HANG_S, WaitTimedOut, wait_until
@@ -66,6 +68,9 @@ async def run_features(directory: Path, plan: Plan, seed: int) -> FeatureOutcome
             sybline.connect(*reversed(cluster.addresses), **login) as consuming,
         ):
             await topology.declare(publishing)
+            delayed = CreateExchangeRequest(name=topology.LATER, kind="EXCHANGE_KIND_FANOUT", delayed=True)
+            await ask(cluster.addresses[0], "Exchanges.CreateExchange", delayed)
+            await publishing.bind("reminders", exchange=topology.LATER)
             load = FeatureLoad(publishing, consuming, seed)
             try:
                 async with asyncio.TaskGroup() as workers:
@@ -91,6 +96,8 @@ async def _drain(broker: sybline.Broker, temporary_queues: list[str]) -> list[st
     left: dict[str, sybline.QueueInfo | None] = dict.fromkeys(temporary_queues)
 
     async def is_drained() -> bool:
+        if (held := await broker.queue_info(topology.HELD)).scheduled + held.parked:
+            return False  # If they stay, the checker reports them as lost.
         for queue in [*(left.keys() - topology.QUEUES), *topology.QUEUES]:  # The dead letters come last.
             try:
                 info = left[queue] = await broker.queue_info(queue)

@@ -129,3 +129,9 @@ def test_checker_reports_a_second_message_with_a_taken_key_and_a_drop_for_a_free
     receipts = [acked("a", 3, removed_s=3.5), *[acked("b", 6, removed_s=6.5)] * is_stored]
     findings = check(Ledger({"a": sent(unique_key="k"), "b": second}, receipts, {"q": options}))
     assert [kind for kind, _ in findings] == kinds
+
+
+@pytest.mark.parametrize(("stored", "kinds"), [("a", []), ("ab", [NOT_UNIQUE]), ("", [WRONGLY_DROPPED])])
+def test_occurrence_must_run_exactly_once(stored: str, kinds: list[str]) -> None:
+    published = {tag: Sent(("q",) if tag in stored else (), 0.5, 1.0, occurrence="1") for tag in "ab"}
+    assert [kind for kind, _ in check(Ledger(published, [acked(tag, 2.0) for tag in stored]))] == kinds

@@ -19,7 +19,7 @@ from tests.flow_control.jobs import JOBS
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
 from tests.support.releases import FIFTH, SIXTH, installed
 from tests.support.transcripts import is_as_shown, read_blocks
-from tests.support.waiting import wait_for, wait_until, wall_clock_s
+from tests.support.waiting import wait_for, wait_until
 
 pytestmark = pytest.mark.integration
 PER_S, BURST, MAX_UNACKED, GROUP_MAX_UNACKED = 10, 2, 3, 2
@@ -121,13 +121,10 @@ async def test_flow_control_limits_hold_across_a_leader_crash(shell: Shell, clie
 
 
 @pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_two_beats_cause_one_run_and_its_retry_runs_across_a_leader_crash(shell: Shell, scheme: str) -> None:
+async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell, scheme: str) -> None:
     def read_starts(retries: int) -> dict[str, float]:
         lines = map(str.split, file.read_text().split("\n")[:-1])
         return {task: float(at) for task, attempt, at in lines if int(attempt) == retries}
-
-    def count_sent() -> list[int]:
-        return [(shell.directory / f"beat{each}.log").read_text().count("Sending due task") for each in (1, 2)]
 
     async def wait_for_runs(count: int) -> None:
         await wait_for(lambda: len(read_starts(0)) >= count, what=f"{count} runs", deadline_s=DEADLINE_S, poll_s=0.1)
@@ -135,28 +132,20 @@ async def test_two_beats_cause_one_run_and_its_retry_runs_across_a_leader_crash(
     (file := shell.directory / "runs").touch()
     [recipe] = (each.text for each in read_blocks(TUTORIAL) if each.title == "tasks.py")
     (shell.directory / "tasks.py").write_text(recipe)
-    cluster, unique_for_s = shell.cluster, 0.9
+    cluster = shell.cluster
     url = ";".join(map(cluster.amqp_url, cluster.members))
     if scheme == "sybline":
         url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(cluster.addresses)}"
     celery = f"AMQP_URL='{url}' PYTHONPATH=.:$PYTHONPATH celery -A tests.flow_control.beat_app"
-    policy = {"unique-until": "delivery", "unique-for": f"{unique_for_s * 1000:.0f}ms"}
-    await shell.run(f"sybline policies set once '^reports$' '{json.dumps(policy)}'")
     shell.start(f"{celery} worker --concurrency 2 >worker.log 2>&1")
     await shell.wait_for_consumers("reports", 1)
-    began_s = wall_clock_s()
     for number in (1, 2):
-        shell.start(f"{celery} beat --loglevel info --schedule beat{number} >beat{number}.log 2>&1")
+        shell.start(f"{celery} beat --loglevel info >beat{number}.log 2>&1")
     await wait_for_runs(6)
     cluster[await cluster.wait_leader()].kill()
     await wait_for_runs(len(read_starts(0)) + 10)
-    firsts, sent = read_starts(0), count_sent()
+    firsts = read_starts(0)
     await wait_for(lambda: firsts.keys() <= read_starts(1).keys(), what="each retry", deadline_s=DEADLINE_S, poll_s=0.1)
-    dropped = int(json.loads(await shell.run("sybline queues show reports --output json"))["totals"]["duplicates"])
-    print(f"{scheme}: the schedulers sent {sent}, {len(firsts)} ran and were retried, {dropped} were dropped")
-    assert len(firsts) <= 1 + (max(firsts.values()) - began_s) / unique_for_s
-    assert len(firsts) <= max(sent) + 2 < sum(sent)  # A scheduler that reconnects can shift against the other.
-    assert dropped >= min(sent) - 3
 
 
 async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:

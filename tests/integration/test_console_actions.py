@@ -84,7 +84,17 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await page.get_by_role("button", name="Log out").first.click()
     await log_in(page, "ann", "b")
     await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
-        ["Sybline", "Overview", "Queues", "Dead letters", "Sessions", "Connections", "Users", "Virtual hosts"]
+        [
+            "Sybline",
+            "Overview",
+            "Queues",
+            "Dead letters",
+            "Schedules",
+            "Sessions",
+            "Connections",
+            "Users",
+            "Virtual hosts",
+        ]
     )
     await page.goto("/queues?name=orders")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()

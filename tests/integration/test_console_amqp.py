@@ -12,6 +12,7 @@ from tests.support.api_server import CLUSTER_ID, Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_scene import administer, fill, log_in, move_to, report_activity
 from tests.support.python_client import connect
+from tests.support.schedules import occurrence
 
 __all__ = ["amqp", "api", "context", "page", "port"]
 pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
@@ -383,3 +384,19 @@ async def test_stream_page_charts_retained_messages_and_reader_rates(page: Page,
     await move_to(page, "queues?name=events")
     await expect(page.locator(".legend .key")).to_have_text(["retained 6", "in 2.0", "out to all readers 4.0"])
     await expect(page.locator(".readers tbody td").nth(3)).to_have_text("2.0")
+
+
+async def test_schedules_page_shows_an_overdue_job_and_pauses_resumes_and_forgets_it(page: Page, amqp: Amqp) -> None:
+    channel, now_ms = await amqp.channel(), amqp.api.log.now_ms()
+    await channel.call("queue.declare", queue="reports", durable=True)
+    channel.publish("reports", b"", headers=occurrence(now_ms - 900_000, now_ms - 600_000, name=HOSTILE))
+    await log_in(page)
+    await page.get_by_role("link", name="Schedules").click()
+    for shown, action, result in (
+        ("Overdue by 10", "Pause", "paused"),
+        ("Paused", "Resume", "resumed"),
+        ("Overdue", "Forget", "forgotten"),
+    ):
+        await page.get_by_role("row").filter(has_text=shown).get_by_role("button", name=action).click()
+        await fill(page, action, f"{HOSTILE} is {result}.")
+    await expect(page.get_by_text("There are no schedules")).to_be_visible()

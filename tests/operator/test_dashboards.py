@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import promql_parser as promql
 import pytest
@@ -18,8 +18,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from charts import dashboards
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
+from sybline.state_machine.queues.structures.schedule_table import Schedule
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.reads.statistics import GroupStats
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.telemetry.metrics import Metrics
 from tests.support.monitored import Machine, Member, queue
@@ -73,7 +75,9 @@ def member_page() -> str:
     metrics.watch_amqp(lambda: AmqpCounts(connections=1, channels=1, unroutable=1, errors={404: 1}))
     metrics.watch_consumer_timeouts(lambda: defaultdict(lambda: 1))
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
-    return metrics.render().decode()
+    overdue = {"q": {"nightly": Schedule(next_ms=1)}}
+    with patch.multiple(VhostReads, name="shop", schedules=lambda _: overdue, wall_ms_at=lambda *_: 10**6):
+        return metrics.render().decode()
 
 
 def operator_page() -> str:

@@ -1,5 +1,6 @@
 """Each promise of the manual holds with each queue option."""
 
+import asyncio
 from contextlib import closing
 from datetime import UTC, datetime
 
@@ -9,12 +10,15 @@ from kombu import Producer, Queue
 
 from sybline import BrokerError
 from sybline.celery import countdowns
+from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.queue_options import FIELDS
 from sybline.service import scans
 from sybline.v1 import queues_pb2 as pb
 from tests.broker.celery.kombu_programs import use
 from tests.support.drain import Drain
 from tests.support.option_rows import JOBS, OPTION_ROWS, TENANT
+from tests.support.schedules import occurrence
+from tests.support.waiting import wait_for
 
 
 @pytest.mark.parametrize("option", FIELDS, ids=lambda each: each.name)
@@ -172,3 +176,23 @@ async def test_waiting_job_is_replaced_run_now_and_cancelled_and_no_other_is_tou
     assert (await scene.bodies(), (await scene.broker.queue_info("q")).scheduled) == ([*JOBS[:2], b"final"], 0)
     assert await scene.broker.cancel("q", unique_key="k") == 1
     assert (await scene.bodies(), await scene.bodies("failed")) == (JOBS[:2], [])
+
+
+async def test_occurrence_and_message_of_a_delayed_exchange_each_arrive_once(scene):
+    await scene.create(jobs=())
+    await scene.set_pause(True)
+    channel, arguments = await scene.amqp.channel(), {"x-delayed-type": "fanout"}
+    await channel.call("exchange.declare", exchange="later", exchange_type="x-delayed-message", arguments=arguments)
+    await scene.broker.publish("q", JOBS[1], exchange="later", delay=1, group=TENANT, unique_key="delayed")
+    await scene.broker.bind("q", exchange="later")
+    headers = occurrence(scene.api.log.now_ms())
+    for scheduler in "ab":
+        await scene.broker.publish("q", JOBS[0], headers=headers, group=TENANT, unique_key=scheduler)
+    assert await scene.bodies() == JOBS[:1]
+    (log := scene.api.log).advance(2)
+    if "retention_bytes" in scene.row:  # The leader must read the size of the headers.
+        reading = asyncio.create_task(supply_routing_keys(log, lambda: log.machine))
+        await wait_for(lambda: not log.machine.has_dead_letters_awaiting_routing_keys(), what="the headers")
+        reading.cancel()
+        log.advance(0)
+    assert await scene.bodies() == JOBS[:2]

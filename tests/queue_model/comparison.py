@@ -116,6 +116,9 @@ class Comparison:
         excluded = queue.in_state(LEASED) if queue.options.limits_exclude_unacked else []
         assert stats.excluded_bytes == sum(message.size for message in excluded)
         assert Counter(stats.counters.removed) == queue.removed
+        rows, own = self.replicas.machine.vhost(0).schedules().get(queue.name, {}), queue.schedule
+        expected = [] if own is None else [(len(own.ran), len(own.skipped), own.expected_ms, own.paused)]
+        assert [(each.runs, each.skipped, each.next_ms, each.paused) for each in rows.values()] == expected
         assert stats.counters.refused.get("duplicate", 0) == queue.duplicates
         assert not queue.subscriptions or stats.consumers == len(queue.subscriptions)
         assert set(stats.keys) == self.model.keys_of(queue)

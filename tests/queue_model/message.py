@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 SCHEDULED, READY, LEASED, DELAYED, PARKED = "scheduled", "ready", "leased", "delayed", "parked"
 BLOCKED = "blocked"  # A ready message is listed so while it waits for its group.
+LATER, HELD = "later", "amq.delayed.later"  # The delayed exchange and its holding queue.
 
 
 class Rule(NamedTuple):

@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import LeaseMessages, RenewAll
 from sybline.state_machine.queues.enqueue.overflow import TRIMMED_PER_ENTRY_MAX
 from tests.conservation.routing import Topology
-from tests.queue_model.message import DELAYED, LEASED, PARKED, READY, SCHEDULED, Message, UnspecifiedError
+from tests.queue_model.message import DELAYED, HELD, LEASED, PARKED, READY, SCHEDULED, Message, UnspecifiedError
 from tests.queue_model.queue import Queue
 
 _REJECTIONS = ("discarded", "delivery_limit")
@@ -202,8 +202,14 @@ class Messages:
         scheduled = [(queue, message) for queue in self.queues.values() for message in queue.in_state(SCHEDULED)]
         for queue, message in sorted(scheduled, key=lambda each: each[1].due_ms):
             if message.due_ms <= self.timer_ms:
-                queue.messages.remove(message)
-                queue.enter(message, self.timer_ms)
+                self.release(queue, message)
+
+    def release(self, queue: Queue, message: Message) -> None:
+        if queue.name == HELD:
+            self._park(queue, message, "due")
+        else:
+            queue.messages.remove(message)
+            queue.enter(message, self.timer_ms)
 
     def end_delays(self) -> None:
         for queue in self.queues.values():
@@ -328,7 +334,7 @@ class Messages:
         takers = self._takers(queue, message, letter)
         if takers is None:
             return False
-        letter.key, letter.is_key_known, letter.was_routed = queue.letter_key(message) or "", True, True
+        letter.key, letter.is_key_known, letter.was_routed = queue.letter_key(message) or "", True, reason != "due"
         dropping = [target for target in routed if self._is_duplicate(letter, target)]
         for target in dropping:
             target.duplicates += 1
@@ -377,6 +383,8 @@ def _is_cycle(letter: Message, target: Queue) -> bool:
 
 
 def _letter(queue: Queue, message: Message, reason: str) -> Message:
+    if reason == "due":
+        return replace(moved_copy(message), own_ttl_ms=message.own_ttl_ms, is_unchecked=message.is_unchecked)
     count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
     deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
     return replace(moved_copy(message), deaths=deaths, is_unchecked=message.is_unchecked and reason == "expired")

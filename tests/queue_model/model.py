@@ -14,12 +14,14 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, uniform_size_runs
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, QueueFeatures
-from sybline.state_machine.metadata.header_values import digest_of_key
+from sybline.state_machine.metadata.header_values import digest_of_key, read_values
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.replies import Reason
 from tests.conservation.routing import Binding, Exchange
 from tests.queue_model.message import (
     DELAYED,
+    HELD,
+    LATER,
     LEASED,
     NO_RULE,
     PARKED,
@@ -32,6 +34,7 @@ from tests.queue_model.message import (
 from tests.queue_model.messages import Messages, moved_copy
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
+from tests.queue_model.schedules import Schedule
 from tests.queue_model.subscriptions import Subscriptions
 from tests.support.replicas import header_set
 
@@ -71,6 +74,7 @@ class Model(Messages):
         self.position = 0
         self.names: dict[int, str] = {}  # Of the queues, by the numbers that the state machine has given them.
         self._roles = roles
+        self._passed_over: list[Queue] = []  # Those that do not take the occurrence that is being published.
 
     def apply(self, command: Any, position: int) -> Outcome:
         """Apply a command, which may be one of a batch. A publish has its first message at `position`."""
@@ -81,6 +85,7 @@ class Model(Messages):
             c.ConfigureQueue: self._configure,
             c.ChangeQueue: lambda q, _: self._change(q, structs.replace(q.options, **dict(command.changes))),
             c.ChangeGroups: self._change_group,
+            c.ChangeSchedule: self._change_schedule,
             c.CancelByKey: self._cancel,
             c.FreeKey: self._free_key,
             c.RunNow: self._run_now,
@@ -137,10 +142,47 @@ class Model(Messages):
             queue.wake_groups()
 
     # --- publishing ---
+    def _queues_of(self, command: c.Enqueue, number: int) -> list[Queue]:
+        """Every message for the delayed exchange has a delay."""
+        exchange, key = command.destination(number)
+        if exchange != LATER:
+            return [each for each in self.route(exchange, key) if each not in self._passed_over]
+        options = QueueFeatures(dead_letter_exchange=LATER, drop_unroutable_dead_letters=True)
+        return [self.queues.setdefault(HELD, Queue(HELD, 10_000_000, 0, -1, "", options=options))]
+
+    def _publish_occurrence(self, command: c.Enqueue, due_ms: int, *, is_catch_up: bool) -> KeyRejections:
+        now_ms, queues = self.timer_ms + self.first_offset_ms, self._queues_of(command, 0)
+        if reason := self._check_key(command, 0) or (due_ms > now_ms + 1_000 and Reason.WRONG_CLOCK):
+            return {(0, reason, "", 0)}
+        rows = {each: each.schedule or Schedule() for each in queues}
+        new = [each for each, row in rows.items() if row.is_new(due_ms, now_ms, is_catch_up=is_catch_up)]
+        self._passed_over = others = [each for each in queues if each not in new or rows[each].paused]
+        rejections = set() if others == queues else self._publish_one_by_one(command, self._runs(command))
+        self._passed_over = []
+        if (0, Reason.QUEUE_FULL, "", 0) in rejections:
+            return rejections
+        for queue, row in rows.items():
+            if (0, Reason.SKIPPED, queue.name, 0) not in rejections:
+                row.note(due_ms, (row.skipped if row.paused else row.ran) if queue in new else None)
+                queue.schedule = row
+        return rejections | {(0, Reason.DUPLICATE, each.name, 0) for each in others}
+
+    def _change_schedule(self, queue: Queue, command: c.ChangeSchedule) -> Reason | None:
+        if command.change == "forget":
+            queue.schedule = None
+        elif queue.schedule is None:
+            return Reason.SCHEDULE_NOT_FOUND
+        else:
+            queue.schedule.paused = command.change == "pause"
+        return None
+
     def _publish(self, command: c.Enqueue) -> Outcome:
+        for stored in getattr(command, "headers", NO_HEADERS).sets:
+            if due := (headers := read_values(stored).headers).get("x-sybline-due"):
+                return self._publish_occurrence(command, int(due), is_catch_up=headers["x-sybline-catch-up"] == "True")
         runs = self._runs(command)
         permitted = [number for number, _ in runs if self._check_key(command, number) is None]
-        queues = [each for number in permitted for each in self.route(*command.destination(number))]
+        queues = [each for number in permitted for each in self._queues_of(command, number)]
         keyed = [message for _, run in runs for message in run if message.unique_key]
         if any(q.options.is_unique or q.options.routes_dead_letters or q.is_unique(m) for q in queues for m in keyed):
             return self._publish_one_by_one(command, runs)
@@ -148,7 +190,7 @@ class Model(Messages):
         accepted: dict[Queue, list[Message]] = {queue: [] for queue in self.queues.values()}
         for number in dict.fromkeys(number for number, _ in runs):
             messages = [message for each, run in runs if each == number for message in run]
-            earlier = {queue: accepted[queue] for queue in self.route(*command.destination(number))}
+            earlier = {queue: accepted[queue] for queue in self._queues_of(command, number)}
             reason, count = self._admit(command, number, earlier, messages)
             if reason is not None:
                 rejections.add((number, reason, "", count))
@@ -167,7 +209,7 @@ class Model(Messages):
         for at, (number, message) in enumerate(messages):
             if any(each[0] == number and not each[2] for each in rejections):
                 continue
-            queues, place = self.route(*command.destination(number)), _place(runs, number, message)
+            queues, place = self._queues_of(command, number), _place(runs, number, message)
             takers = [queue for queue in queues if not queue.is_duplicate(message, self.timer_ms)]
             dropping = [queue for queue in takers if queue.options.overflow == "drop_oldest" and at]
             is_repeat = (number, message.unique_key) == (messages[at - 1][0], messages[at - 1][1].unique_key)
@@ -208,7 +250,7 @@ class Model(Messages):
             return Reason.FORBIDDEN
         if exchange not in self.routing.exchanges:
             return Reason.EXCHANGE_NOT_FOUND
-        if not self.route(exchange, key):
+        if not self._queues_of(command, number):
             return Reason.UNROUTABLE if exchange else Reason.KEY_NOT_FOUND
         return None
 
@@ -408,8 +450,7 @@ class Model(Messages):
             if message.state == DELAYED:
                 self.requeue(queue, message)
             else:
-                queue.messages.remove(message)
-                queue.enter(message, self.timer_ms)
+                self.release(queue, message)
         return len(chosen)
 
     def _redrive(self, queue: Queue, command: c.Redrive) -> Reason | int:

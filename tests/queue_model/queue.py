@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from sybline import limits
 from tests.queue_model.flow import Flow
 from tests.queue_model.message import LEASED, READY, SCHEDULED, Message
+from tests.queue_model.schedules import Schedule
 
 
 @dataclass
@@ -28,6 +29,7 @@ class Queue(Flow):
     published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
     taken_until_ms: dict[str, int] = field(default_factory=dict)  # Of those whose messages had their own time.
     duplicates: int = 0
+    schedule: Schedule | None = None
     settled_ms: dict[tuple[bytes, type, int | None], int] = field(default_factory=dict)  # For retries (G-4).
     lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.
     removed: Counter[str] = field(default_factory=Counter)  # Without an ack and without a target, by reason (G-3).

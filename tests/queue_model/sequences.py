@@ -10,17 +10,20 @@ from sybline.exchange_kinds import FIRST_KINDS
 from sybline.queue_options import GROUP_EXCEPTION_OPTIONS
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
+from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.replies import Done
 from tests.queue_model.comparison import Comparison
-from tests.queue_model.message import NO_RULE, Message
+from tests.queue_model.message import HELD, LATER, NO_RULE, Message
 from tests.queue_model.model import DIGESTS, UNIQUE_KEYS
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
+from tests.queue_model.schedules import PERIOD_MS
 from tests.support.delivery_options import changed_features, random_features, random_marks
-from tests.support.replicas import Replicas, batch, frame, frame_of, ranges_of
+from tests.support.replicas import Replicas, batch, frame, frame_of, header_set, ranges_of
+from tests.support.schedules import occurrence
 
 REPLIES = limits.REPLY_QUEUE_PREFIX + "1"
 QUEUES = ("a", "b", "c")
@@ -116,6 +119,8 @@ class Sequence:
             weights |= {self.change_flow: 3, self.change_job: 2}
         if self.has_routes:
             weights |= {self.change_routes: 2, self.requeue_into_a_full_queue: 1, self.take_over: 1, self.set_clock: 1}
+        if self.focus == ALL:
+            weights |= {self.use_delayed_exchange: 3, self.use_schedule: 3}
         return weights
 
     def _log_in(self, user: str, process: str) -> c.Caller:
@@ -131,8 +136,9 @@ class Sequence:
 
     def _queue(self, rng: Random) -> str:
         """Return the name of a queue, mostly of one that has messages."""
-        filled = [name for name, queue in self.model.queues.items() if queue.messages]
-        return rng.choice(filled if filled and rng.random() < 0.8 else [*self.model.queues, *self.names, REPLIES])
+        names = [each for each in self.model.queues if each != HELD]
+        filled = [each for each in names if self.model.queues[each].messages]
+        return rng.choice(filled if filled and rng.random() < 0.8 else [*names, *self.names, REPLIES])
 
     # --- administration ---
     def declare(self, rng: Random) -> None:
@@ -246,6 +252,25 @@ class Sequence:
         if self.focus in (FLOW, ALL) and rng.random() < 0.5:
             publishes = [_with_unique_keys(rng, each) for each in publishes]
         self._apply_together(c.EnqueueBatch, publishes)
+
+    def use_delayed_exchange(self, rng: Random) -> None:
+        declaration = write_declaration({"x-delayed-type": "direct"})
+        self._apply(c.DeclareExchange(self.root, LATER, "direct", declaration=declaration))
+        marks, key = replace(random_marks(rng, 0), delay_ms=rng.choice((1, 1_000)), deliver_at_ms=0), rng.choice("ab")
+        sent = frame(self.root, *[(key, b"12")] * rng.randint(1, 3), exchanges=(LATER,), delivery_options=(marks,))
+        self._apply(_with_unique_keys(rng, sent) if rng.random() < 0.5 else sent)
+        self._apply(c.AddBinding(self.root, LATER, key, rng.choice(QUEUES)))
+        if ids := ranges_of(each.id for each in self.model.queues[HELD].messages if rng.random() < 0.1):
+            self._apply(rng.choice((c.RunNow(self.root, HELD, ids), c.Purge(self.root, HELD, False, ids))))
+
+    def use_schedule(self, rng: Random) -> None:
+        key, period = rng.choice("aab"), (self.model.timer_ms + self.model.first_offset_ms) // PERIOD_MS
+        for _ in range(4):
+            due_ms = (period + rng.randint(-4, 2)) * PERIOD_MS
+            headers = header_set(occurrence(due_ms, due_ms + PERIOD_MS, catch_up=rng.random() < 0.3))
+            self._apply(frame(self.root, (key, b"1"), headers=join_headers([(1, headers)])))
+        if rng.random() < 0.4:
+            self._apply(c.ChangeSchedule(self.root, key, "nightly", rng.choice(("pause", "resume", "forget"))))
 
     def _regroup(self, rng: Random, marks: c.DeliveryOptions) -> c.DeliveryOptions:
         return replace(marks, group=rng.choice(("", *"gghijk"))) if self.focus == FLOW else marks

@@ -33,6 +33,7 @@ from sybline.state_machine.commands import (
     ChangeGroups,
     ChangePassword,
     ChangeQueue,
+    ChangeSchedule,
     ChooseSettings,
     ClientIdentity,
     CloseSession,
@@ -134,6 +135,7 @@ from sybline.state_machine.replies import SessionOpened
 from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, header_set, ranges_of
+from tests.support.schedules import occurrence
 
 Log = list[tuple[Meta, AnyCommand]]
 USERS = ("root", "ann", "bob")
@@ -486,6 +488,10 @@ class CommandLog:
                 by_key = rng.choice((CancelByKey, FreeKey))(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
                 return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))
             rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))
+            if rng.random() < 0.3:
+                rule |= occurrence(self._machine.now_ms - rng.choice((2_000, 9_000)), self._machine.now_ms)
+            elif rng.random() < 0.15:
+                return ChangeSchedule(caller, queue, "nightly", rng.choice(("pause", "resume", "forget")))
         sets = [header_set({"x-deduplication-header": key, **rule}) for key in keys]
         keyed = replace(frame, headers=join_headers((1, each) for each in sets))
         changes = ChangeQueue(caller, queue, of_queue), ChangeGroups(caller, queue, ((rng.choice("gh"), of_group),))

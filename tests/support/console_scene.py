@@ -33,6 +33,7 @@ from tests.support.amqp import Amqp, serving_amqp
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.schedules import occurrence
 
 SEED = 22
 # Queue: messages that come and go between two samples, and the user whose program consumes it.
@@ -52,6 +53,7 @@ PAGES = {
     "exchanges": ("/exchanges", "tbody tr"),
     "exchange": ("/exchanges?name=events", "tbody tr"),
     "policies": ("/policies", "tbody tr"),
+    "schedules": ("/schedules", "tbody tr"),
     "dead-letters": ("/dead-letters", "td a:text('reached max attempts')"),
     "sessions": ("/sessions", "tbody tr"),
     "connections": ("/connections", "tbody tr"),
@@ -254,6 +256,7 @@ async def _trade_by_amqp(amqp: Amqp) -> None:
         publisher.publish(key, b"{}", exchange="events")
     for _ in range(12):
         await consumer.receive()
+    publisher.publish("audit", b"", headers=occurrence(0, 4_102_444_800_000))
     await publisher.call("basic.qos")  # It waits for the publishes.
     await report_activity(amqp.api, after_s=0.5)
 

@@ -84,6 +84,11 @@ SERVER_NAMED_PREFIX: Final = "amq.gen-"  # The same holds for the queues that a 
 DIRECT_REPLY_TO: Final = "amq.rabbitmq.reply-to"  # And for those of direct reply-to, whose names begin with this.
 HOLDING_QUEUE_PREFIX: Final = "amq.delayed."  # The messages of a delayed exchange wait in a queue with this prefix.
 HOLDING_QUEUE_MESSAGES_DEFAULT: Final = 10_000_000  # The `max_messages` with which such a queue is created.
+SCHEDULES_MAX: Final = 50_000  # The most schedules of periodic jobs in all queues (F-25).
+SCHEDULE_NAME_BYTES_MAX: Final = 255  # The longest name of a schedule.
+SCHEDULE_EARLY_MS_MAX: Final = 1_000  # An occurrence that is due later than this from now is rejected.
+SCHEDULE_LATE_MS_MAX: Final = 60_000  # A schedule is overdue this long after its next time.
+ENDED_SCHEDULE_KEPT_MS: Final = 86_400_000  # A schedule without a next time is kept for at least this long.
 
 # --- Finding messages ---
 SCANS_AT_ONCE_MAX: Final = 4  # The most calls that scan queues on one member. Further ones are told to retry.

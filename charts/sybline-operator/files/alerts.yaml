@@ -174,6 +174,13 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above"
           runbook_url: docs/operations/queues.md#a-queue-has-many-unique-keys
+      - alert: SyblineScheduleOverdue
+        expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_overdue_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is overdue"
+          runbook_url: docs/periodic-jobs.md#an-overdue-schedule
       - alert: SyblineQueueRejectsPublishes
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
         labels: {severity: warning}

@@ -85,7 +85,8 @@ _OWN_VALUES = frozenset(
 # RabbitMQ has these only in some responses, for some types of queue, or after it has counted something.
 _ADDED = frozenset({"message_stats", "messages_delayed", "messages_dlx", "delivery_limit", "global_prefetch_count"})
 _OWN_NAMES = ("/nodes", "/cluster-name", "/connections", "/vhosts/%2F/connections", "/channels")
-_OWN_ITEMS = ("sybline", "x-consistent-hash")  # This exchange is only here, and this type needs a plugin there.
+# This exchange is only here, and these types need plugins there.
+_OWN_ITEMS = ("sybline", "x-consistent-hash", "x-delayed-message")
 _ITEMS_OF_RABBITMQ = ("amq.rabbitmq.log", "amq.rabbitmq.trace")
 _SUBSETS = ("/feature-flags", "exchange_types")
 

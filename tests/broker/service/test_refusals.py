@@ -94,6 +94,19 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "UNAVAILABLE",
         "a frame of this producer is missing: reopen the streaming RPC and resend unconfirmed messages",
     ),
+    Reason.HOLDING_QUEUE: (
+        "q",
+        ("x",),
+        "FAILED_PRECONDITION",
+        "queue 'q' only holds the messages of the delayed exchange 'x'; use a queue that is bound to it",
+    ),
+    Reason.WRONG_CLOCK: (
+        "s",
+        (5, 7),
+        "FAILED_PRECONDITION",
+        "the cluster's time is 5 ms, not 7: correct the clock that sends the schedule 's'",
+    ),
+    Reason.SCHEDULE_NOT_FOUND: ("q", ("s",), "NOT_FOUND", "queue 'q' has no schedule 's'"),
     Reason.SKIPPED: ("q", (), "RESOURCE_EXHAUSTED", "queue 'q' is full and has skipped the messages"),
     Reason.DUPLICATE: ("q", (0, 1), "ALREADY_EXISTS", "queue 'q' has dropped the messages as duplicates"),
     Reason.UNIQUE_KEYS_FULL: (
@@ -109,7 +122,12 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "FAILED_PRECONDITION",
         "'q' is a dead-letter queue, which does not support that",
     ),
-    Reason.DELAY_TOO_LONG: ("", (7, 5), "INVALID_ARGUMENT", "deliver_at_ms must be at most 5 ms from now, not 7 ms"),
+    Reason.DELAY_TOO_LONG: (
+        "",
+        (7, 5),
+        "INVALID_ARGUMENT",
+        "delay_ms and deliver_at_ms must be at most 5 ms from now, not 7 ms",
+    ),
     Reason.BATCH_TOO_MIXED: (
         "",
         (100_001, 100_000),

@@ -17,6 +17,7 @@ from tests.broker.state_machine.releases.script import PROCESS
 from tests.support.checkpoints import PageStore
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import batch, ranges_of
+from tests.support.schedules import occurrence
 
 CASES = []
 
@@ -113,6 +114,13 @@ def unique_keys_are_taken_and_freed(log):
     log.change(lambda: unique.of_messages.remove(0, 2))
     log.queue("other")
     log.change(queue_of(log, "other").ensure_unique_keys)
+
+
+@case
+def schedule_is_announced_and_paused(log):
+    log.queue("q")
+    log.send("q", headers=occurrence(0, log.now_ms))
+    log.do(c.ChangeSchedule(log.root, "q", "nightly", "pause"))
 
 
 @case

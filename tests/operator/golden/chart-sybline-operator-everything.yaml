@@ -454,6 +454,15 @@ spec:
       for: 1m
       labels:
         severity: warning
+    - alert: SyblineScheduleOverdue
+      annotations:
+        runbook_url: https://git.example/sybline/docs/periodic-jobs.md#an-overdue-schedule
+        summary: The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual
+          host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is overdue
+      expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_overdue_seconds) > 0
+      for: 5m
+      labels:
+        severity: warning
     - alert: SyblineQueueRejectsPublishes
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes

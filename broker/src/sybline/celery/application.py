@@ -4,7 +4,7 @@ import logging
 from collections.abc import Iterator
 from typing import Any, Final
 
-from celery import Celery, bootsteps
+from celery import Celery, bootsteps, signals
 from celery.result import ResultBase
 
 from sybline.celery.consuming import DEAD_LETTER, JobQueues, ack_setting
@@ -17,6 +17,7 @@ DEFAULTS: Final[dict[str, Any]] = {
     "task_reject_on_worker_lost": True,
     "task_acks_on_failure_or_timeout": DEAD_LETTER,
     "worker_prefetch_multiplier": 1,
+    "beat_scheduler": "sybline.celery.beat:Scheduler",
 }
 _NAMED_TASKS_MAX: Final = 5
 log = logging.getLogger(__name__)
@@ -37,6 +38,14 @@ def set_up(app: Any) -> None:
     app.send_task = TaskSender(app)
     app.steps["worker"].add(StartChecks)
     app.steps["consumer"].add(JobQueues)
+    signals.beat_init.connect(_on_beat_init)
+
+
+def _on_beat_init(sender: Any, **_: Any) -> None:
+    from sybline.celery.django_beat import adapt_scheduler
+
+    if isinstance(sender.app.send_task, TaskSender):
+        adapt_scheduler(sender)
 
 
 def _replace_defaults(source: Any, **_: Any) -> None:

@@ -24,6 +24,7 @@ from sybline.queue_options.flow_keys import (
     normalize_deduplication,
     read_flow_keys,
 )
+from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 
 # By argument: the option, and its range. RabbitMQ's ranges are wider, so a value is clamped and not rejected.
 _OPTIONS: Final = {
@@ -94,6 +95,9 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
         if isinstance(rule.get("unique_for"), int):
             rule["unique_for"] /= 1000
         options.update(rule)
+    if SCHEDULE_HEADER in headers and not headers.get("retries"):
+        occurrence: Any = {"headers": {name: str(headers[name]) for name in SCHEDULE_HEADERS if name in headers}}
+        options.update(occurrence)
     if priority := _read_property(properties, "priority"):
         options["priority"] = min(priority, limits.PRIORITY_MAX)
     if (ttl_ms := _read_property(properties, "expiration")) is not None:

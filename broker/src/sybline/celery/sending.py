@@ -25,6 +25,7 @@ from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import BrokerLink, link_of
 from sybline.celery.task_options import options_of
 from sybline.job_options import JobOptions, is_next_run, to_delay_ms
+from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 
 # A retry copies its task's headers. The first kind is true of one delivery only, and the second of the whole job.
 _DELIVERY_HEADERS: Final = (DELAY_HEADER, ETA_HEADER, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, "x-death")
@@ -55,10 +56,11 @@ class TaskSender:
                 headers |= self._take_countdown(name, options)
                 if producer.connection.transport_options.get("confirm_publish", True):
                     options["mandatory"] = True
-                    if UNIQUE_KEY_HEADER in headers:
+                    if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
                         headers[RETURN_DUPLICATE_HEADER] = True
             result = _send(link, producer, partial(app.__class__.send_task, app, name, producer=producer, **options))
-        if result.is_duplicate and not options.get("ignore_result"):
+        # The copies of an occurrence share their id with the task that runs.
+        if result.is_duplicate and not options.get("ignore_result") and SCHEDULE_HEADER not in headers:
             request = Context(
                 id=result.id, correlation_id=result.id, reply_to=options.get("reply_to") or app.thread_oid
             )
@@ -75,6 +77,8 @@ class TaskSender:
         running = self._app.current_worker_task
         request = running.request if running else Context()
         inherited, headers = request.headers or {}, dict(options.get("headers") or {})
+        if SCHEDULE_HEADER in inherited:  # A retry, or another task with copied headers, is no further occurrence.
+            headers = {key: value for key, value in headers.items() if key not in SCHEDULE_HEADERS}
         if options.get("retries"):
             headers = {key: value for key, value in headers.items() if key not in _DELIVERY_HEADERS}
             if options.get("task_id") == request.id:  # `retry(headers=…)` replaces them all.

@@ -68,6 +68,7 @@ _COMMANDS: tuple[Any, ...] = (
     _LazyCommand("queues", "inspect and manage queues and their messages", "queues"),
     _LazyCommand("readers", "manage the named readers of a stream", "readers"),
     _LazyCommand("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
+    _LazyCommand("schedules", "list, pause and forget periodic jobs", "schedules"),
     _LazyCommand("policies", "manage the policies that set options of queues and exchanges", "policies"),
     _LazyCommand("vhosts", "manage virtual hosts and their limits", "vhosts"),
     _LazyCommand("users", "manage users and their permissions", "users"),

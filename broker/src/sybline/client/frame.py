@@ -12,6 +12,7 @@ from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
 from sybline.client.order import IsOver
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions
+from sybline.schedule_headers import SCHEDULE_HEADER
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
@@ -107,8 +108,10 @@ class Frame:
 
     @property
     def has_unique_rules(self) -> bool:
-        """Whether a message carries its own rule of uniqueness."""
-        return any(name in UNIQUE_RULE_HEADERS for each in self.headers for name, _ in each.items)
+        """Whether a message carries its own rule of uniqueness, or names a schedule."""
+        return any(
+            name in UNIQUE_RULE_HEADERS or name == SCHEDULE_HEADER for each in self.headers for name, _ in each.items
+        )
 
     def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:
         """Append a message."""

@@ -229,7 +229,7 @@ class PublishStream:
 
     def _fail_unsupported_rules(self, why: str) -> None:
         """Fail the sent frames at once, because an upgrade takes longer than the later messages should wait."""
-        text = f"a message's own rule of uniqueness needs release 0.8.0 on all members: {why}"
+        text = f"a message's schedule or own rule of uniqueness needs release 0.8.0 on all members: {why}"
         first = self._sent[0]
         if first.writes > 1 or len(first.bodies) > 1:  # A member may have split the frame, and stored its first part.
             self._fail_in_flight_frames(_unknown_outcome_error(BrokerError(text, _TOO_OLD)))

@@ -59,6 +59,7 @@ _PAGES: Final = (
     "exchanges",
     "policies",
     "dead-letters",
+    "schedules",
     "sessions",
     "consumers",  # The address of the sessions before release 0.6.0.
     "connections",

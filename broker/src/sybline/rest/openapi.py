@@ -67,6 +67,8 @@ _REQUIRED: Final = {
     "sybline.v1.IdentifyMemberRequest": "address",
     "sybline.v1.ListGroupExceptionsRequest": "name",
     "sybline.v1.ListGroupsRequest": "name",
+    "sybline.v1.ConfigureScheduleRequest": "name schedule",
+    "sybline.v1.ForgetScheduleRequest": "name schedule",
     "sybline.v1.ListReadersRequest": "name",
     "sybline.v1.DrainMemberRequest": "id",
     "sybline.v1.MayStopRequest": "id",
@@ -110,6 +112,7 @@ _REQUIRED: Final = {
 # Examples for required fields, keyed by field name or by `Message.field`. Destructive calls have no examples, because a
 # reader might send one unchanged.
 _EXAMPLES: Final[Mapping[str, Any]] = {
+    "schedule": "nightly",
     "fingerprint": "5f1c0e9a7b3d2c48",
     "reader": "billing",
     "changes": [{"bind_queue": {"name": "orders", "routing_key": "returns"}}],

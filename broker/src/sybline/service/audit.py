@@ -27,6 +27,7 @@ _AUDITED: Final = frozenset(
         commands.SetJobDefaults,
         commands.ChangeQueue,
         commands.ChangeGroups,
+        commands.ChangeSchedule,
         commands.DeleteQueue,
         commands.Purge,
         commands.FreeKey,

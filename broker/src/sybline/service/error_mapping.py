@@ -23,6 +23,9 @@ from sybline.errors import (
     SyblineError,
 )
 from sybline.membership.configuration import ChangeReason, ChangeRejected
+from sybline.schedule_headers import (
+    CLUSTER_TIME_TEXT,
+)
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
@@ -378,6 +381,10 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.LAST_BINDING: _template_mapper("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
     Reason.NOT_DEAD_LETTER: _template_mapper("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
+    Reason.WRONG_CLOCK: _template_mapper(
+        "FAILED_PRECONDITION", CLUSTER_TIME_TEXT + "{1} ms, not {2}: correct the clock that sends the schedule {0}"
+    ),
+    Reason.SCHEDULE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue {0} has no schedule {1}"),
     Reason.HOLDING_QUEUE: _template_mapper(
         "FAILED_PRECONDITION",
         "queue {0} only holds the messages of the delayed exchange {1}; use a queue that is bound to it",

@@ -221,6 +221,7 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
 
 def _check_vhost(state: State, vhost: Vhost) -> None:
     vhost.exchanges.check_invariants()
+    assert vhost.schedules == sum(len(queue.schedules or ()) for queue in vhost.queues.values())
     assert (state.named_vhosts.get(vhost.name) is vhost) != vhost.is_deleted
     assert (vhost.number in state.busy_vhosts) == (vhost.is_deleted or bool(vhost.stale_queues))
     assert vhost.stored.bytes == sum(queue.bytes + queue.count_header_bytes() for queue in vhost.queues.values()), (

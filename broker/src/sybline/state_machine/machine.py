@@ -18,7 +18,7 @@ from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_sl
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
 from sybline.state_machine.owners import owned
-from sybline.state_machine.queues import additions, flow_changes, lost_messages, waiting_jobs
+from sybline.state_machine.queues import additions, flow_changes, lost_messages, schedules, waiting_jobs
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
@@ -153,6 +153,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.SetJobDefaults: additions.decide_set_job_defaults,
     commands.ChangeQueue: flow_changes.decide_change_queue,
     commands.ChangeGroups: flow_changes.decide_change_groups,
+    commands.ChangeSchedule: schedules.decide_change_schedule,
     commands.SetQueueOwner: owned.decide_set_queue_owner,
     commands.DeleteOwnedQueue: owned.decide_delete_owned_queue,
     commands.DeclareExchange: exchange_admin.decide_declare_exchange,

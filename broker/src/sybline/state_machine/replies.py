@@ -89,6 +89,8 @@ class Reason(StrEnum):
     NOT_FOR_DEAD_LETTERS = "not_for_dead_letters"  # (dead-letter queue; values: what it does not support, in words)
     # delayed exchanges and schedules, from state version 8 on
     HOLDING_QUEUE = "holding_queue"  # (queue; values: its delayed exchange) nothing else may use it
+    WRONG_CLOCK = "wrong_clock"  # (schedule; values: the cluster's time, the scheduler's time)
+    SCHEDULE_NOT_FOUND = "schedule_not_found"  # (queue; values: schedule)
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

@@ -265,6 +265,7 @@ class State:
             queue.history.counts_headers = self.version >= versions.RETAINED_HEADERS
         queue.shared, queue.watchers = vhost.stored, self.watchers
         vhost.stored.bytes += queue.bytes + queue.count_header_bytes()
+        vhost.schedules += len(queue.schedules or ())
         if queue.errors is not None:
             queue.errors.count_in(self.error_memory)
 
@@ -305,6 +306,7 @@ class State:
         for timers in self.timers:
             timers.served.pop(queue.number, None)
         self.ownership.release_queue(queue.key)
+        self.vhosts[queue.vhost].schedules -= len(queue.schedules or ())
         del self.vhosts[queue.vhost].queues[queue.name], self.queues[queue.key], self.numbers[queue.number]
         queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
         queue.shared = SharedByteCounter()

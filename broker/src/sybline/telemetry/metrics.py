@@ -22,6 +22,7 @@ from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
 from sybline.telemetry.member_metrics import MetricsSource, render_cluster_totals, render_member_metrics
 from sybline.telemetry.queue_metrics import QueueMetrics
+from sybline.telemetry.schedule_metrics import render_schedule_metrics
 from sybline.telemetry.settings_metrics import SettingsSource, render_settings_metrics
 from sybline.telemetry.stream_metrics import ReadCounts, render_stream_metrics
 from sybline.telemetry.tls_metrics import TlsSource, render_tls_metrics
@@ -228,6 +229,7 @@ class Metrics:
             self._queues.render(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
             render_stream_metrics(machine, queues, self._read_counts, member.now_ms(), self._retention_grace_ms()),
             render_vhost_metrics(map(machine.vhost, vhosts)),
+            render_schedule_metrics(map(machine.vhost, vhosts), member.now_ms()),
         ]
 
 

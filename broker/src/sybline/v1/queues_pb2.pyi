@@ -952,6 +952,76 @@ class RedriveMatchingResponse(_message.Message):
     progress: ScanProgress
     def __init__(self, moved: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
 
+class Schedule(_message.Message):
+    __slots__ = ("queue", "name", "last_run_at_ms", "next_run_at_ms", "runs", "skipped", "gaps", "overdue_ms", "paused")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LAST_RUN_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_RUN_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    OVERDUE_MS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    name: str
+    last_run_at_ms: int
+    next_run_at_ms: int
+    runs: int
+    skipped: int
+    gaps: int
+    overdue_ms: int
+    paused: bool
+    def __init__(self, queue: _Optional[str] = ..., name: _Optional[str] = ..., last_run_at_ms: _Optional[int] = ..., next_run_at_ms: _Optional[int] = ..., runs: _Optional[int] = ..., skipped: _Optional[int] = ..., gaps: _Optional[int] = ..., overdue_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
+
+class ListSchedulesRequest(_message.Message):
+    __slots__ = ("name", "page_size", "page_token")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    page_size: int
+    page_token: str
+    def __init__(self, name: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListSchedulesResponse(_message.Message):
+    __slots__ = ("schedules", "next_page_token", "total")
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    schedules: _containers.RepeatedCompositeFieldContainer[Schedule]
+    next_page_token: str
+    total: int
+    def __init__(self, schedules: _Optional[_Iterable[_Union[Schedule, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
+
+class ConfigureScheduleRequest(_message.Message):
+    __slots__ = ("name", "schedule", "paused")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    schedule: str
+    paused: bool
+    def __init__(self, name: _Optional[str] = ..., schedule: _Optional[str] = ..., paused: _Optional[bool] = ...) -> None: ...
+
+class ConfigureScheduleResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ForgetScheduleRequest(_message.Message):
+    __slots__ = ("name", "schedule")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    schedule: str
+    def __init__(self, name: _Optional[str] = ..., schedule: _Optional[str] = ...) -> None: ...
+
+class ForgetScheduleResponse(_message.Message):
+    __slots__ = ("unchanged",)
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    unchanged: bool
+    def __init__(self, unchanged: _Optional[bool] = ...) -> None: ...
+
 class ListGroupsRequest(_message.Message):
     __slots__ = ("name", "count")
     NAME_FIELD_NUMBER: _ClassVar[int]

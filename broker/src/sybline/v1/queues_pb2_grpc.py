@@ -110,6 +110,18 @@ class QueuesStub:
                 '/sybline.v1.Queues/ListGroups',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.FromString)
+        self.ListSchedules = channel.unary_unary(
+                '/sybline.v1.Queues/ListSchedules',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesResponse.FromString)
+        self.ConfigureSchedule = channel.unary_unary(
+                '/sybline.v1.Queues/ConfigureSchedule',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.FromString)
+        self.ForgetSchedule = channel.unary_unary(
+                '/sybline.v1.Queues/ForgetSchedule',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ForgetScheduleRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ForgetScheduleResponse.FromString)
         self.ReplayStream = channel.unary_unary(
                 '/sybline.v1.Queues/ReplayStream',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ReplayStreamRequest.SerializeToString,
@@ -330,6 +342,28 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListSchedules(self, request, context):
+        """List the periodic jobs of the queues that the caller may see, by queue and name. Members before release 0.8.0
+        respond to this and the next two methods with UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfigureSchedule(self, request, context):
+        """Pause or resume a periodic job. The occurrences of a paused one are skipped. Needs CreateQueue on the queue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForgetSchedule(self, request, context):
+        """Forget a periodic job, with its counts and its pause. A running scheduler adds it again. Needs CreateQueue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ReplayStream(self, request, context):
         """Add the next messages of a range of a stream to a queue, at most 1,000. A message that the queue still has is not
         added again. Needs RedriveQueue on both.
@@ -504,6 +538,21 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.ListGroups,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.SerializeToString,
+            ),
+            'ListSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListSchedules,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesResponse.SerializeToString,
+            ),
+            'ConfigureSchedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfigureSchedule,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.SerializeToString,
+            ),
+            'ForgetSchedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForgetSchedule,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ForgetScheduleRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ForgetScheduleResponse.SerializeToString,
             ),
             'ReplayStream': grpc.unary_unary_rpc_method_handler(
                     servicer.ReplayStream,
@@ -1165,6 +1214,84 @@ class Queues:
             '/sybline.v1.Queues/ListGroups',
             sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ListSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ListSchedules',
+            sybline_dot_v1_dot_queues__pb2.ListSchedulesRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ListSchedulesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ConfigureSchedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ConfigureSchedule',
+            sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ForgetSchedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ForgetSchedule',
+            sybline_dot_v1_dot_queues__pb2.ForgetScheduleRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ForgetScheduleResponse.FromString,
             options,
             channel_credentials,
             insecure,

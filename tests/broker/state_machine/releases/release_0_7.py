@@ -1,9 +1,12 @@
 """What release 0.7.0 does where state version 8 has another rule."""
 
+from unittest import mock
+
 from sybline.state_machine import commands as c
 from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
 from tests.broker.state_machine.releases.script import before
 from tests.support.replicas import ranges_of
+from tests.support.schedules import occurrence
 
 
 @before("ERROR_BUDGET", QUEUE_ERRORS_BYTES_MAX=3_600, new_limits={"ALL_ERRORS_BYTES_MAX": 1_000})
@@ -60,3 +63,11 @@ def delayed_exchange_routes_at_the_publish(log):
     log.delayed_exchange("later", "q")
     log.send("q", exchange="later", delay_ms=1_000)
     assert len(log.ids("q")) == 1
+
+
+@before("SCHEDULES")
+def headers_of_a_schedule_are_ordinary_ones(log):
+    log.queue("q")
+    with mock.patch.object(c.messages, "read_occurrence", return_value=None):  # That release proposes them.
+        log.send("q", (b"job",) * 2, headers=occurrence(log.now_ms))
+    assert len(log.ids("q")) == 2

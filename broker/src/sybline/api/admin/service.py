@@ -24,6 +24,7 @@ from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.permissions import PermissionMethods
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.scans import ScanMethods
+from sybline.api.admin.schedules import ScheduleMethods
 from sybline.api.admin.settings import SettingsAdministration
 from sybline.api.admin.streams import StreamAdministration
 from sybline.api.admin.unique_keys import UniqueKeyMethods
@@ -61,6 +62,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
         _QUEUES: (
             QueueAdministration(api_context, gate, services.directory),
             GroupAdministration(api_context, gate),
+            ScheduleMethods(api_context, gate),
             messages,
             ScanMethods(services, messages, streams),
             UniqueKeyMethods(services),

@@ -23,6 +23,9 @@ from sybline.delivery.publish_batch import build_batch
 from sybline.service.errors import CallError, TrustedText, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
 from sybline.state_machine.commands import Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
+from sybline.state_machine.metadata.occurrences import (
+    check_schedule_headers,
+)
 from sybline.state_machine.metadata.routing import split_destinations
 from sybline.state_machine.metadata.unique_rules import check_rule_headers
 from sybline.v1 import streams_pb2 as pb
@@ -255,6 +258,7 @@ def _check_headers(headers: pb.Headers, stored: bytes) -> None:
             raise invalid("headers", "header {} must not have both a text and a binary value", twice)
     try:
         check_rule_headers(stored)
+        check_schedule_headers(stored)
     except ValueError as error:
         raise invalid("headers", "{}", TrustedText(error)) from None
 

@@ -14,8 +14,9 @@ from sybline.delivery.publish_batch import ROW_MESSAGES, ApplyCostBudget
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.occurrences import has_keys_or_schedules
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
-from sybline.state_machine.metadata.unique_rules import has_replacements, has_unique_keys
+from sybline.state_machine.metadata.unique_rules import has_replacements
 from sybline.state_machine.queues.enqueue.publishing import SIZES_PER_RUN
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.util.protobuf_compat import is_repeated
@@ -67,7 +68,7 @@ def is_frame_cheap_to_apply(vhost: VhostReads, command: EnqueueFrame) -> bool:
         runs = 1 + run.count // SIZES_PER_RUN if has_mixed_sizes(run.size_bytes) else 1
         if not budget.spend(destinations.of(run.key_number), runs):
             return False
-    header_rows = command.headers.rows if has_unique_keys(command.headers.sets) else 0  # Each may end a run.
+    header_rows = command.headers.rows if has_keys_or_schedules(command.headers.sets) else 0  # Each may end a run.
     if header_rows and has_replacements(command.headers.sets):
         header_rows = limits.REPLACEMENT_RUNS * sum(run.count for run in command.runs)
     return budget.cost * max(1, header_rows / max(1, len(command.runs))) <= limits.PUBLISH_COST_MAX // 4
@@ -80,7 +81,7 @@ def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> in
     """
     command, destinations = content.command, vhost.destinations(content.command)
     budget, key_number = ApplyCostBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None
-    may_join = not (command.delivery_options or has_unique_keys(command.headers.sets))
+    may_join = not (command.delivery_options or has_keys_or_schedules(command.headers.sets))
     replaces = has_replacements(command.headers.sets)
     for at in range(start, len(content.rows)):
         row = content.rows[at]

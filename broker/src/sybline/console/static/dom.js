@@ -103,6 +103,7 @@ const ICONS = {
   sessions: "M12 5v10M8 11l4 4 4-4M5 19h14",
   connections: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
   policies: "M4 7h9M17 7h3M15 5v4M4 17h3M11 17h9M9 15v4",
+  schedules: "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM12 7v5l3 2",
   vhosts: "M12 3l9 5-9 5-9-5zM3 13l9 5 9-5",
   leave: "M15 4h4v16h-4M4 12h10M10 8l4 4-4 4",
   theme: "M12 3a9 9 0 1 0 9 9 7 7 0 0 1-9-9z",

@@ -24,6 +24,7 @@ import { overviewPage } from "./overview.js";
 import { policiesPage } from "./policies.js";
 import { queuePage } from "./queue.js";
 import { queuesPage } from "./queues.js";
+import { schedulesPage } from "./schedules.js";
 import { sessionsPage } from "./sessions.js";
 import { usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
@@ -35,13 +36,14 @@ const PAGES = [
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
   ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
+  ["schedules", "Schedules", schedulesPage, ["CreateQueue", "PeekQueue", "ListEverything"]],
   ["sessions", "Sessions", sessionsPage, ["SeeClients"]],
   ["connections", "Connections", connectionsPage, ["SeeClients"]],
   ["members", "Members", membersPage, ["SeeCluster"]],
   ["users", "Users", usersPage, ["ListAccounts"]],
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
-const LISTS = ["exchanges", "policies", "dead-letters"];
+const LISTS = ["exchanges", "policies", "dead-letters", "schedules"];
 // What the page of a queue or an exchange asks about its name.
 const ASKED = "PeekQueue PurgeQueue RedriveQueue CreateQueue DeleteQueue AddRoutingKey DeleteRoutingKey".split(" ");
 const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };

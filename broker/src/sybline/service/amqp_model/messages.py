@@ -25,6 +25,9 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.auth.claims import token_account_name
 from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.schedule_headers import (
+    SCHEDULE_HEADERS,
+)
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import precondition_failed
 from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_misspelled_delay_header
@@ -36,6 +39,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import delay_ms
 from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_header_set, list_cc_keys
+from sybline.state_machine.metadata.occurrences import (
+    parse_occurrence,
+)
 from sybline.state_machine.metadata.unique_rules import parse_rule
 from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
@@ -43,6 +49,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, R
 
 _EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
 _REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
+_CHECKED_HEADERS: Final = frozenset((*UNIQUE_RULE_HEADERS, *SCHEDULE_HEADERS))
 _DELAY_NAME: Final = encode_short_string(DELAY_HEADER)
 
 
@@ -96,9 +103,10 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
     """Return the delay, the TTL, the priority and the group of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_misspelled_delay_header()
-    if not headers.keys().isdisjoint(UNIQUE_RULE_HEADERS):
+    if not _CHECKED_HEADERS.isdisjoint(headers):
         try:
             parse_rule(headers.get)
+            parse_occurrence(headers.get)
         except ValueError as error:
             raise precondition_failed(str(error)) from None
     if (

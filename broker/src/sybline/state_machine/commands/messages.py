@@ -7,6 +7,9 @@ from typing import ClassVar, Final, TypeAlias
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
+from sybline.state_machine.metadata.occurrences import (
+    read_occurrence,
+)
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.metadata.unique_rules import has_own_rule
 from sybline.state_machine.versions import (
@@ -17,6 +20,7 @@ from sybline.state_machine.versions import (
     MOVED_MESSAGES,
     OWN_UNIQUE_RULES,
     RESUMED_CONSUMERS,
+    SCHEDULES,
     Stored,
 )
 from sybline.state_machine.vhosts.names import QueueKey
@@ -88,6 +92,8 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     also_omitted = ("headers", "sizes")
 
     def min_version_for_values(self) -> int:
+        if any(map(read_occurrence, self.headers.sets)):
+            return SCHEDULES
         return OWN_UNIQUE_RULES if any(map(has_own_rule, self.headers.sets)) else FIRST
 
     def destination(self, key_number: int) -> tuple[str, str]:

@@ -1,6 +1,6 @@
 """Commands that manage queues. Their msgpack tags are 16 to 31, and from 200 on."""
 
-from typing import ClassVar, TypeAlias
+from typing import ClassVar, Literal, TypeAlias
 
 from sybline.queue_options import BY_NAME
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
@@ -13,7 +13,7 @@ from sybline.state_machine.declared.stored_options import (
     StoredOptions,
     min_version_for_options,
 )
-from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS, JOB_DEFAULTS
+from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS, JOB_DEFAULTS, SCHEDULES
 
 
 class DeclareQueue(Command, frozen=True, tag=16):
@@ -193,6 +193,16 @@ class ChangeGroups(Command, frozen=True, tag=28):
     since = GROUP_LIMITS
 
 
+class ChangeSchedule(Command, frozen=True, tag=220):
+    """Pause, resume or forget a periodic job of a queue (F-25)."""
+
+    caller: Caller
+    queue: str
+    name: str
+    change: Literal["pause", "resume", "forget"]
+    since = SCHEDULES
+
+
 class SetQueueOwner(Command, frozen=True, tag=24):
     """Set the owner of a queue. An owner with an empty name removes it (M-1)."""
 
@@ -237,6 +247,7 @@ QueueCommand: TypeAlias = (
     | SetJobDefaults
     | ChangeQueue
     | ChangeGroups
+    | ChangeSchedule
     | SetQueueOwner
     | DeleteOwnedQueue
     | RouteDeadLetters

@@ -67,14 +67,14 @@ def has_own_rule(stored: bytes) -> bool:
 
 def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule:
     """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, if invalid."""
-    until, for_ms = _as_text(find(UNIQUE_UNTIL_HEADER)), _as_text(find(UNIQUE_FOR_HEADER))
+    until, for_ms = as_text(find(UNIQUE_UNTIL_HEADER)), as_text(find(UNIQUE_FOR_HEADER))
     if until not in ("", "delivery", "ack", "none"):
         raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: it must be delivery, ack or none")
     is_number = for_ms.isascii() and for_ms.isdigit() and len(for_ms) <= _DIGITS_MAX
     if for_ms and not (is_number and int(for_ms) <= limits.UNIQUE_FOR_MS_MAX):
         allowed = f"a whole number of milliseconds from 0 to {limits.UNIQUE_FOR_MS_MAX}"
         raise ValueError(f"invalid header {UNIQUE_FOR_HEADER}: it must be {allowed}")
-    is_retry, replaces = _read_flag(find, UNIQUE_RETRY_HEADER), _read_flag(find, UNIQUE_REPLACE_HEADER)
+    is_retry, replaces = read_flag(find, UNIQUE_RETRY_HEADER), read_flag(find, UNIQUE_REPLACE_HEADER)
     if replaces and until == "none":
         raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: with {UNIQUE_REPLACE_HEADER}, it cannot be none")
     own_until = "" if until == "none" else until or None
@@ -82,13 +82,15 @@ def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule
     return UniqueRule(digest, own_until, int(for_ms) if for_ms else None, is_retry, replaces and not is_retry)
 
 
-def _read_flag(find: Callable[[str], object], name: str) -> bool:
-    if (flag := _FLAGS.get(_as_text(find(name)).lower())) is None:
+def read_flag(find: Callable[[str], object], name: str) -> bool:
+    """Read a header that is true or false."""
+    if (flag := _FLAGS.get(as_text(find(name)).lower())) is None:
         raise ValueError(f"invalid header {name}: it must be true or false")
     return flag
 
 
-def _as_text(value: object) -> str:
+def as_text(value: object) -> str:
+    """Return the value of a header as text, or "" for none."""
     if isinstance(value, bytes):
         return value.decode(errors="replace")
     return "" if value is None else str(value)

@@ -13,10 +13,11 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import CreateDeadLetterQueue
-from sybline.state_machine.queues import admin, job_defaults, options
+from sybline.state_machine.queues import job_defaults, options
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import shares
 
 # Parked dead letters would fill their queue, and unbounded ones the disk. Either would stop the application.
 _BOUNDED: Final[Options] = {
@@ -80,6 +81,8 @@ def _find_queue(state: State, command: AddDeadLetterQueue | SetJobDefaults, want
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if queue.history is not None:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, (wanted,))
+    if queue.delays_for:
+        return Rejected(Reason.HOLDING_QUEUE, queue.name, (queue.delays_for,))
     if queue.dead_letter_of:
         return Rejected(Reason.NOT_FOR_DEAD_LETTERS, queue.name, (wanted,))
     return queue
@@ -90,7 +93,7 @@ def _check_creation(state: State, caller: Caller, queue: Queue) -> Rejected | No
         return rejected
     if (name := queue.name + limits.DEAD_LETTER_SUFFIX) in state.vhosts[queue.vhost].queues:
         return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, name)
-    return admin.check_queue_limits(state, caller, 1)
+    return shares.check_new_queues(state, caller, 1)
 
 
 def _create(state: State, queue: Queue, own: Options) -> None:

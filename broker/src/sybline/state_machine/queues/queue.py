@@ -16,6 +16,7 @@ from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
 from sybline.state_machine.queues.structures.group_limits import CommonLimits
 from sybline.state_machine.queues.structures.messages import QueueMessages
+from sybline.state_machine.queues.structures.schedule_table import ScheduleTable
 from sybline.state_machine.queues.structures.subscribers import Announcement, Subscribers
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.streams.history import StreamHistory
@@ -87,6 +88,7 @@ class Queue(QueueMessages):
         "options",
         "policies",
         "producers",
+        "schedules",
         "source",
         "subscribers",
         "surplus",
@@ -129,6 +131,7 @@ class Queue(QueueMessages):
         self.keys_kept_from = 0  # Only the log has the routing keys of earlier positions without that mark (D-8).
         self.found_keys: dict[int, tuple[str, bytes]] = {}  # See `RouteDeadLetters`.
         self.surplus: PendingOverflowDrops | None = None
+        self.schedules: ScheduleTable | None = None  # Of periodic jobs.
         self.deleted: tuple[tuple[int, int], ...] = ()  # Ranges of ids, the oldest first; see `deleted_messages.py`.
         self.throttle: Throttle | None = None  # Only with an option of flow control, or with `turns`.
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.

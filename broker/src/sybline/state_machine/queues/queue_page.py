@@ -21,6 +21,7 @@ from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.lanes import LanesPages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
+from sybline.state_machine.queues.structures.schedule_table import decode_rows, new_table
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin, RoundRobinPages
@@ -91,6 +92,7 @@ class QueuePage(Stored, frozen=True):
     unique_rules: tuple[_PageNumbers, ...] = ()
     has_job_defaults: bool = False
     delays_for: str = ""
+    schedules: _PageNumbers = b""
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -107,6 +109,7 @@ class QueuePage(Stored, frozen=True):
         "unique_rules": versions.OWN_UNIQUE_RULES,
         "group_limits": versions.GROUP_LIMITS,
         "delays_for": versions.ROUTING_WHEN_DUE,
+        "schedules": versions.SCHEDULES,
         "error_trimming": versions.ERROR_BUDGET,
         "has_job_defaults": versions.JOB_DEFAULTS,
     }
@@ -130,6 +133,7 @@ class PagedQueue(Queue):
             config=self.config,
             dead_letter_of=self.dead_letter_of,
             delays_for=self.delays_for,
+            schedules=b"" if self.schedules is None else self.schedules.add_to_checkpoint(capture),
             source=self.source.name if self.source is not None else "",
             producers=sorted_names(self.producers),
             consumers=sorted_names(self.consumers),
@@ -235,7 +239,10 @@ class PagedQueue(Queue):
 
     def _load_side_tables(self, saved: QueuePage, reader: PageReader) -> None:
         """Load the tables, and note their pages, which a checkpoint keeps while nothing changes."""
-        columns = [*saved.marked, *saved.errors]
+        columns = [*saved.marked, *saved.errors, saved.schedules]
+        if saved.schedules:
+            self.schedules = new_table()
+            self.schedules.load(saved.schedules, reader, decode_rows)
         if saved.marked:
             self.ensure_attribute_tables().load_pages(saved.marked, reader)
             group_slots.rebuild_groups(self)
@@ -309,6 +316,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.turns is None else queue.turns.dump(expand)),
         *filter(None, (queue.deleted, queue.has_job_defaults, queue.delays_for)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
+        *((expand(queue.schedules),) if queue.schedules else ()),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),
     )

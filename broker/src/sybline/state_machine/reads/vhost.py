@@ -18,6 +18,7 @@ from sybline.state_machine.queues.routing import tracing
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
 from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
+from sybline.state_machine.queues.structures.schedule_table import ScheduleTable
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
@@ -199,6 +200,17 @@ class VhostReads:
     def trace(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[tracing.Hop], bool]:
         """Return the hops that a message would take, depth first, and whether the list is complete."""
         return tracing.trace(self._vhost, exchange, routing_key, headers)
+
+    # --- periodic jobs ---
+    def schedules(self) -> dict[str, ScheduleTable]:
+        """Return the schedules of each queue that has any. Do not change them."""
+        if not self._vhost.schedules:
+            return {}
+        return {name: queue.schedules for name, queue in self._vhost.queues.items() if queue.schedules}
+
+    def wall_ms_at(self, log_ms: int) -> int:
+        """Convert a log time to the clock of schedules."""
+        return self._state.calendar.wall_ms_at(log_ms)
 
     # --- exchanges and bindings ---
     def exchange(self, name: str) -> ListedExchange | None:

@@ -5,10 +5,10 @@ default virtual host the qualified name equals the plain one, so data from befor
 """
 
 from functools import lru_cache
-from hashlib import blake2b
 from typing import Final, NewType
 
 from sybline import limits
+from sybline.util.names import shorten_name
 
 DEFAULT_VHOST: Final = 0
 QueueKey = NewType("QueueKey", str)  # Identifies a queue in the cluster. It is never shown.
@@ -52,9 +52,5 @@ def account_of(user: str) -> str:
 
 
 def holding_queue_name(exchange: str) -> str:
-    """Return the name of the queue for a delayed exchange. One that would be too long ends in a hash instead."""
-    name = (limits.HOLDING_QUEUE_PREFIX + exchange).encode()
-    if len(name) > limits.QUEUE_NAME_BYTES_MAX:
-        digest = blake2b(name, digest_size=8).hexdigest().encode()
-        name = name[: limits.QUEUE_NAME_BYTES_MAX - len(digest)] + digest
-    return name.decode(errors="ignore")
+    """Return the name of the queue for a delayed exchange."""
+    return shorten_name(limits.HOLDING_QUEUE_PREFIX + exchange, limits.QUEUE_NAME_BYTES_MAX)

@@ -93,11 +93,22 @@ NAMED_READERS: Final = SharedLimit(
     lambda: limits.NAMED_READERS_MAX,
     lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
 )
+SCHEDULES: Final = SharedLimit("schedules", lambda: limits.SCHEDULES_MAX, lambda _, vhost: vhost.schedules)
 OWNED_ROLES: Final = SharedLimit(
     "roles", lambda: limits.ROLES_MAX, _count_per_user_roles, lambda state: state.accounts.custom_role_count()
 )
 # Without OWNED_ROLES, because counting them for each virtual host would visit all users each time.
-ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)
+ALL: Final = (
+    QUEUES,
+    EXCHANGES,
+    BINDINGS,
+    PATTERNS,
+    POLICIES,
+    OWNERSHIP_RECORDS,
+    IDEMPOTENCY_KEYS,
+    NAMED_READERS,
+    SCHEDULES,
+)
 
 
 def check_new_queues(state: State, caller: Caller, added: int) -> Rejected | None:

@@ -57,6 +57,7 @@ class Vhost:
         "policies",
         "queues",
         "routing",
+        "schedules",
         "settings",
         "stale_queues",
         "stored",
@@ -70,6 +71,7 @@ class Vhost:
         self.is_deleted = False  # No caller reaches it any more, and ticks delete its queues.
         self.queues: dict[str, Queue] = {}
         self.stored = SharedByteCounter()  # Of the bodies and the counted headers in its queues.
+        self.schedules = 0  # The number of those in its queues.
         self.routing = Routing()
         self.policies = Policies()
         self.stale_queues: list[int] = []  # The numbers of those that ticks have yet to match with the policies.

@@ -12,12 +12,14 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
 from sybline.state_machine.metadata.header_values import COPIES_MARK
+from sybline.state_machine.metadata.occurrences import has_keys_or_schedules
 from sybline.state_machine.metadata.sizes import merge_size_runs
-from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_keys
+from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues import uniqueness
 from sybline.state_machine.queues.enqueue import storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, header_counting_threshold
+from sybline.state_machine.queues.enqueue.periodic import has_occurrences
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import hash_group_name
@@ -149,7 +151,7 @@ class FastPathAppender:
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
             return False
         is_free, rule = True, None
-        if frame is not None and (sets := frame.headers.sets) and (route.is_unique or has_unique_keys(sets)):
+        if frame is not None and (sets := frame.headers.sets) and (route.is_unique or has_keys_or_schedules(sets)):
             is_free, rule = self._read_free_key(route, frame)
         if not is_free or (
             frame is not None
@@ -171,7 +173,7 @@ class FastPathAppender:
     def _read_free_key(self, route: _Route, frame: EnqueueFrame) -> tuple[bool, UniqueRule | None]:
         """Return whether a publish may be stored as it is, and its rule if a queue reads its key."""
         sets = frame.headers.sets
-        if route.is_unique and len(sets) > 1:
+        if (route.is_unique and len(sets) > 1) or has_occurrences(self._state, frame):
             return False, None
         for stored in sets:
             rule = uniqueness.read_rule(self._state, stored)

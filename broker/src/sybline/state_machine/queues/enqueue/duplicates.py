@@ -25,7 +25,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
-_Routes: TypeAlias = Mapping[int, tuple[Queue, ...]]  # By key number.
+Routes: TypeAlias = Mapping[int, tuple[Queue, ...]]  # By key number.
 _ROWS_PER_RUN: Final = 16  # This many neighbours that each get a row for one key cost about as much as one run.
 
 
@@ -105,14 +105,14 @@ class DuplicateFilter:
     """The unique keys of one publish, and the duplicates that were found among them."""
 
     @classmethod
-    def of(cls, state: State, command: EnqueueFrame, routes: _Routes) -> "DuplicateFilter | None":
+    def of(cls, state: State, command: EnqueueFrame, routes: Routes) -> "DuplicateFilter | None":
         """Return the filter, or None unless the publish may have a unique key for a queue that reads it."""
         if not has_unique_keys(command.headers.sets):
             return None
         found = cls(state, command, routes)
         return found if any(map(found._is_read_by, routes.values())) else None
 
-    def __init__(self, state: State, command: EnqueueFrame, routes: _Routes) -> None:
+    def __init__(self, state: State, command: EnqueueFrame, routes: Routes) -> None:
         self._state = state
         self._routes = routes
         self._caller = command.caller
@@ -148,14 +148,14 @@ class DuplicateFilter:
         """Store the whole publish without its duplicates. What does not fit is added to the writer's rejections."""
         first = 0
         for part in parts:
-            queues = self._routes.get(part.run.key_number, ())
-            cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
-            cutter.read_keys(
-                (count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count)
-            )
-            while cutter.start < part.run.count:
-                self._store(cutter.cut_next(), queues, writer)
+            self._store_part(part, first, self._routes.get(part.run.key_number, ()), writer)
             first += part.run.count
+
+    def _store_part(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> None:
+        cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
+        cutter.read_keys((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
+        while cutter.start < part.run.count:
+            self._store(cutter.cut_next(), queues, writer)
 
     def _store(self, stretch: _Stretch, routed: tuple[Queue, ...], writer: PublishWriter) -> None:
         number, fits = stretch.part.run.key_number, stretch.part.run.count
@@ -167,7 +167,8 @@ class DuplicateFilter:
             if fits and stretch.queues is not routed:
                 for queue in routed:
                     if queue not in stretch.queues:
-                        self._count_duplicates(number, queue, before, fits)
+                        add_count(queue.counters.refused, uniqueness.DUPLICATE, fits)
+                        self._report_duplicates(number, queue, before, fits)
         writer.store(*stretch)
 
     def _check_permission(self, stretch: _Stretch) -> KeyRejected | None:
@@ -197,8 +198,7 @@ class DuplicateFilter:
                 return KeyRejected(part.run.key_number, full, place)
         return rejection
 
-    def _count_duplicates(self, number: int, queue: Queue, first: int, messages: int) -> None:
-        add_count(queue.counters.refused, uniqueness.DUPLICATE, messages)
+    def _report_duplicates(self, number: int, queue: Queue, first: int, messages: int) -> None:
         bounds = self._duplicates.setdefault((number, queue), [])
         if bounds and bounds[-1] == first:
             bounds[-1] += messages

@@ -18,7 +18,6 @@ from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import AddToQueue, PerformAction, Publish
 from sybline.state_machine.queues.enqueue import overflow
-from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.enqueue.parts import (
@@ -29,6 +28,7 @@ from sybline.state_machine.queues.enqueue.parts import (
     validate_unary_publish,
     with_header_sizes,
 )
+from sybline.state_machine.queues.enqueue.periodic import find_filter
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing import holding_queues
@@ -166,7 +166,7 @@ def _decide_routed_frame(
     for part in parts:
         by_key[part.run.key_number].append(part)
     routes, rejections = _route_keys(state, destinations, parts, by_key)
-    duplicates = DuplicateFilter.of(state, command, routes) if command.headers.sets else None
+    duplicates = find_filter(state, command, routes) if command.headers.sets else None
     if duplicates is None:
         rejections |= _reject_what_does_not_fit(state, routes, by_key)
     elif (rejected := check_run_count(duplicates.count_runs(parts))) is not None:

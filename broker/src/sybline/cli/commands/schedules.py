@@ -1,0 +1,77 @@
+"""`sybline schedules …`: lists, pauses and forgets the periodic jobs that schedulers send."""
+
+from argparse import Namespace
+from datetime import UTC, datetime
+from typing import Final
+
+from sybline.cli.command_groups import CommandGroup, argument
+from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
+from sybline.cli.member_client import MemberClient
+from sybline.cli.output import CommandResult, format_duration, format_table
+from sybline.client.listing import list_all
+from sybline.v1 import queues_pb2 as pb
+
+SCHEDULES: Final = CommandGroup("""\
+examples:
+  sybline schedules list                      show the last and the next run of each periodic job
+  sybline schedules pause reports nightly     skip the runs of nightly in the queue reports
+  sybline schedules forget reports nightly    after it was removed from the code
+
+Schedulers such as Celery's beat create the schedules. More: docs/periodic-jobs.md
+""")
+_NAMES: Final = argument("name", metavar="QUEUE"), argument("schedule", metavar="SCHEDULE")
+_HEAD: Final = ("QUEUE", "SCHEDULE", "LAST RUN", "NEXT RUN", "RUNS", "SKIPPED", "GAPS", "STATUS")
+
+
+@SCHEDULES.command(
+    "list",
+    "list the periodic jobs, with their last and next runs",
+    argument("name", nargs="?", default="", metavar="QUEUE", help="list only those of this queue"),
+)
+async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.ListSchedulesRequest(name=arguments.name)
+    listed = await list_all(client.call_version_gated, "Queues.ListSchedules", request, pb.ListSchedulesResponse())
+    table = format_table([_HEAD, *map(_describe, listed.schedules)])
+    return CommandResult(listed, "\n".join(table) if listed.schedules else "no schedules")
+
+
+def _describe(schedule: pb.Schedule) -> tuple[str, ...]:
+    times = map(_format_time, (schedule.last_run_at_ms, schedule.next_run_at_ms))
+    counts = (f"{each:,}" for each in (schedule.runs, schedule.skipped, schedule.gaps))
+    return schedule.queue, schedule.name, *times, *counts, _status(schedule)
+
+
+def _format_time(at_ms: int) -> str:
+    return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}" if at_ms else "-"
+
+
+def _status(schedule: pb.Schedule) -> str:
+    if schedule.paused:
+        return "paused"
+    if schedule.overdue_ms:
+        return f"overdue by {format_duration(schedule.overdue_ms)}"
+    return "on time" if schedule.next_run_at_ms else "no next run"
+
+
+@SCHEDULES.command("pause", "skip the runs of a periodic job", *_NAMES)
+async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
+    return await _configure(client, arguments, "is paused; its runs are skipped", paused=True)
+
+
+@SCHEDULES.command("resume", "end the pause of a periodic job", *_NAMES)
+async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
+    return await _configure(client, arguments, "runs again at its next time", paused=False)
+
+
+async def _configure(client: MemberClient, arguments: Namespace, result: str, *, paused: bool) -> CommandResult:
+    request = pb.ConfigureScheduleRequest(name=arguments.name, schedule=arguments.schedule, paused=paused)
+    response = await client.call_version_gated("Queues.ConfigureSchedule", request)
+    return CommandResult(response, f"schedule {request.schedule} {result}")
+
+
+@SCHEDULES.command("forget", "delete the record of a periodic job that no scheduler sends any more", *_NAMES)
+async def _forget(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.ForgetScheduleRequest(name=arguments.name, schedule=arguments.schedule)
+    done = f"schedule {request.schedule} is forgotten; a scheduler that still has it adds it again"
+    missing = f"queue {request.name} has no schedule {request.schedule} in {describe_current_vhost(client)}"
+    return await delete_if_exists(client, "Queues.ForgetSchedule", request, done=done, missing=missing)

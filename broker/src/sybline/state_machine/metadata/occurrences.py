@@ -1,0 +1,75 @@
+"""Reads the occurrence of a periodic job from a message's headers (F-25)."""
+
+import re
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.schedule_headers import (
+    CATCH_UP_HEADER,
+    CLOCK_HEADER,
+    DUE_HEADER,
+    NEXT_HEADER,
+    SCHEDULE_HEADER,
+    SCHEDULE_HEADERS,
+)
+from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder
+from sybline.state_machine.metadata.unique_rules import as_text, read_flag
+
+SCHEDULE_NAME: Final = SCHEDULE_HEADER.encode()
+_PREFIX: Final = b"x-sybline-"
+_TIME: Final = re.compile("(?!.{10}$)[0-9]{1,14}")  # Seconds have ten digits, and microseconds sixteen.
+
+
+class Occurrence(NamedTuple):
+    """The values of `schedule_headers.py`. A missing time is 0."""
+
+    name: str
+    due_ms: int
+    next_ms: int
+    clock_ms: int
+    is_catch_up: bool
+
+
+def has_keys_or_schedules(sets: Iterable[bytes]) -> bool:
+    """Return whether a queue may drop a message with one of these header sets as a duplicate."""
+    joined = b"".join(sets)
+    return joined.find(UNIQUE_KEY_NAME) >= 0 or joined.find(SCHEDULE_NAME) >= 0
+
+
+def read_occurrence(stored: bytes) -> Occurrence | None:
+    """Return the occurrence that a header set names, or None."""
+    if stored.find(SCHEDULE_NAME) < 0:
+        return None
+    find = header_finder(stored)
+    try:
+        # A retry or a republished dead letter has copied its job's headers. `retries` is Celery's counter.
+        is_copy = as_text(find("retries")) not in ("", "0") or find("x-death")
+        return None if is_copy else parse_occurrence(find)
+    except ValueError:  # Adapters reject such headers.
+        return None
+
+
+def check_schedule_headers(stored: bytes) -> None:
+    """Raise ValueError if a header set has an invalid occurrence."""
+    if stored.find(_PREFIX) >= 0:
+        parse_occurrence(header_finder(stored))
+
+
+def parse_occurrence(find: Callable[[str], object]) -> Occurrence | None:
+    """Build an occurrence from the headers that `find` returns. Raise ValueError, which quotes no value."""
+    if all(find(each) is None for each in SCHEDULE_HEADERS):
+        return None
+    name = as_text(find(SCHEDULE_HEADER))
+    if not 0 < len(name.encode()) <= limits.SCHEDULE_NAME_BYTES_MAX:
+        raise ValueError(f"invalid header {SCHEDULE_HEADER}: it must have 1 to {limits.SCHEDULE_NAME_BYTES_MAX} bytes")
+    due_ms, next_ms = _read_time(find, DUE_HEADER, default=""), _read_time(find, NEXT_HEADER)
+    if 0 < next_ms <= due_ms:
+        raise ValueError(f"invalid header {NEXT_HEADER}: it must be later than {DUE_HEADER}")
+    return Occurrence(name, due_ms, next_ms, _read_time(find, CLOCK_HEADER), read_flag(find, CATCH_UP_HEADER))
+
+
+def _read_time(find: Callable[[str], object], name: str, default: str = "0") -> int:
+    if not _TIME.fullmatch(text := as_text(find(name)) or default):
+        raise ValueError(f"invalid header {name}: it must be a Unix time in whole milliseconds")
+    return int(text)

@@ -1,0 +1,104 @@
+"""Stores each occurrence of a periodic job once, however many schedulers send it (F-25)."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
+from sybline.state_machine.metadata.occurrences import SCHEDULE_NAME, Occurrence, read_occurrence
+from sybline.state_machine.queues import schedules, uniqueness
+from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Routes
+from sybline.state_machine.queues.enqueue.parts import SameKeyMessages
+from sybline.state_machine.queues.enqueue.writer import PublishWriter
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.schedule_table import Schedule
+from sybline.state_machine.replies import KeyRejected, Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import shares
+
+
+def has_occurrences(state: State, command: EnqueueFrame) -> bool:
+    """Return whether a publish may name a schedule. Migrated messages were accepted by their first broker."""
+    is_named = b"".join(command.headers.sets).find(SCHEDULE_NAME) >= 0
+    return is_named and state.version >= versions.SCHEDULES and type(command) is not EnqueueMigrated
+
+
+def find_filter(state: State, command: EnqueueFrame, routes: Routes) -> DuplicateFilter | None:
+    """Return the filter that a publish needs for its schedules or unique keys, or None."""
+    if has_occurrences(state, command):
+        return OccurrenceFilter(state, command, routes)
+    return DuplicateFilter.of(state, command, routes)
+
+
+def _count_outcomes(queue: Queue) -> tuple[int, int]:
+    counters = queue.read_only_counters
+    return counters.published, counters.refused.get(uniqueness.DUPLICATE, 0)
+
+
+class OccurrenceFilter(DuplicateFilter):
+    """Drops the occurrences that a queue has had, before their unique keys are read."""
+
+    def __init__(self, state: State, command: EnqueueFrame, routes: Routes) -> None:
+        super().__init__(state, command, routes)
+        self._occurrences = {stored: read_occurrence(stored) for stored in command.headers.sets}
+        self._now_ms = state.calendar.wall_ms_at(state.now_ms)
+
+    def _is_read_by(self, queues: object) -> bool:
+        return True
+
+    def _store_part(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> None:
+        at = 0
+        for messages, stored in self._rows.header_runs(first, part.run.count):
+            if (sent := self._occurrences[stored]) is None:
+                super()._store_part(part.cut(at, at + messages), first + at, queues, writer)
+            else:
+                self._store_occurrence(sent, part.cut(at, at + 1), first + at, queues, writer)
+                if messages > 1:  # They repeat the first, or are rejected or skipped with it.
+                    self._store_occurrence(sent, part.cut(at + 1, at + messages), first + at + 1, queues, writer)
+            at += messages
+
+    def _store_occurrence(
+        self, sent: Occurrence, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter
+    ) -> None:
+        number, now_ms = part.run.key_number, self._now_ms
+        before = writer.stored.get(number, 0)
+        if not writer.is_rest_rejected(number) and (
+            why := self._check_clock(sent) or self._make_rows_fit(sent, queues)
+        ):
+            writer.rejections[number] = KeyRejected(number, why, before)
+        rows = {each: (schedules.find(each, sent.name) or Schedule()).without_future(now_ms) for each in queues}
+        takers = {
+            each: _count_outcomes(each) for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused
+        }
+        super()._store_part(part, first, tuple(takers), writer)
+        if writer.stored[number] == before:  # It is rejected, and its scheduler sends it again.
+            return
+        for queue, row in rows.items():
+            if queue not in takers:
+                self._report_duplicates(number, queue, before, part.run.count)
+            if (changed := self._row_after(sent, queue, row, takers.get(queue))) != row:
+                schedules.put(self._state, queue, sent.name, replace(changed, changed_ms=now_ms))
+
+    def _row_after(self, sent: Occurrence, queue: Queue, row: Schedule, counts: tuple[int, int] | None) -> Schedule:
+        """`counts` has the queue's `_count_outcomes` from before the message, if it was offered that."""
+        if not row.accepts(sent, self._now_ms):
+            return row.after_dropped(sent, self._now_ms)
+        if counts == _count_outcomes(queue):  # A full queue has skipped it, and takes the next attempt.
+            return row
+        return row.after_accepted(sent, "run" if counts and counts[0] < _count_outcomes(queue)[0] else "skipped")
+
+    def _check_clock(self, sent: Occurrence) -> Rejected | None:
+        """A stored time from the future would silence the schedule, and a slow clock would repeat old occurrences."""
+        now_ms, clock_ms = self._now_ms, sent.clock_ms or self._now_ms
+        is_near = now_ms - limits.SCHEDULE_LATE_MS_MAX <= clock_ms <= now_ms + limits.CLOCK_SKEW_MS_MAX
+        if is_near and sent.due_ms <= now_ms + limits.SCHEDULE_EARLY_MS_MAX:
+            return None
+        return Rejected(Reason.WRONG_CLOCK, sent.name, (now_ms, sent.clock_ms or sent.due_ms))
+
+    def _make_rows_fit(self, sent: Occurrence, queues: Sequence[Queue]) -> Rejected | None:
+        lacking = [each for each in queues if schedules.find(each, sent.name) is None]
+        for queue in lacking:
+            schedules.sweep(self._state, queue, self._now_ms)
+        return shares.SCHEDULES.check(self._state, self._caller, len(lacking)) if lacking else None

@@ -1,0 +1,97 @@
+"""A queue accepts each occurrence of a periodic job once (F-25), and `sybline schedules` shows and changes that."""
+
+import json
+
+import pytest
+
+import sybline
+from sybline import limits
+from sybline.state_machine.commands import SetClock
+from sybline.telemetry.schedule_metrics import render_schedule_metrics
+from tests.support.python_client import connect
+from tests.support.schedules import occurrence
+
+
+@pytest.fixture
+async def broker(api):
+    async with connect(api) as opened:
+        await opened.create_queue("q")
+        yield opened
+    api.log.machine.check_invariants()
+
+
+@pytest.fixture
+def send(api, broker):
+    """Publish an occurrence of a job that runs every 10 s, and return whether it was stored."""
+    start_ms = api.log.now_ms()
+
+    async def publish(due_s, *, name="nightly", catch_up=False, **options):
+        headers = occurrence(due_ms := start_ms + due_s * 1000, due_ms + 10_000, name=name, catch_up=catch_up)
+        return await broker.publish("q", b"job", headers=headers, **options) is None
+
+    return publish
+
+
+async def counts(typed):
+    [listed] = json.loads((await typed("schedules list q --output json"))[1])["schedules"]
+    return tuple(int(listed[each]) for each in ("runs", "skipped", "gaps"))
+
+
+async def test_pause_and_taken_key_skip_an_occurrence_for_good(send, typed):
+    unique = {"unique_key": "k", "unique_until": "ack"}
+    assert [await send(-40, **unique), await send(-30, **unique), await send(-30)] == [True, False, False]
+    await typed("schedules pause q nightly")
+    assert not await send(-20)
+    assert "paused" in (await typed("schedules list"))[1]
+    await typed("schedules resume q nightly")
+    assert [await send(-20), await send(-10), await counts(typed)] == [False, True, (2, 2, 0)]
+    assert "has no schedule" in (await typed("schedules pause q nihgtly"))[1]
+
+
+async def test_overtaken_occurrences_are_accepted_once(send, typed):
+    assert [await send(-40), await send(-10, catch_up=True), await counts(typed)] == [True, True, (2, 0, 1)]
+    assert [await send(each) for each in (-40, -30, -30, -20, -20, -10)] == [False, True, False, True, False, False]
+    assert await counts(typed) == (4, 0, 0)
+
+
+async def test_overdue_schedule_has_a_metric_until_it_is_forgotten(api, send, typed):
+    await send(-130)
+    await send(-20, name="punctual")
+    page = render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
+    assert page.endswith('gauge\nsybline_schedule_overdue_seconds{queue="q",schedule="nightly"} 120\n')
+    assert "overdue by" in (await typed("schedules list"))[1]
+    await typed("schedules forget q nightly")
+    assert "nightly" not in (await typed("schedules list"))[1]
+
+
+async def test_time_from_the_future_silences_nothing_even_if_the_cluster_shared_it(api, send):
+    with pytest.raises(sybline.PublishError, match="correct the clock"):
+        await send(900)
+    api.log.apply(SetClock(900_000))
+    assert await send(900)
+    api.log.apply(SetClock(0))
+    assert await send(0)
+
+
+async def test_table_is_bounded_and_ended_schedules_make_room(api, broker, send, monkeypatch):
+    monkeypatch.setattr(limits, "SCHEDULES_MAX", 2)
+    await send(0)
+    await broker.publish("q", b"job", headers=occurrence(api.log.now_ms(), name="one-off"))
+    with pytest.raises(sybline.PublishError, match="schedules"):
+        await send(0, name="third")
+    api.log.apply(SetClock(25 * 3_600_000))
+    assert [await send(0, name="third"), await send(0)] == [True, False]
+
+
+async def test_retry_with_copied_headers_is_stored(api, broker):
+    headers = occurrence(api.log.now_ms())
+    assert [await broker.publish("q", b"job", headers=headers | {"retries": each}) for each in "01"] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("header", "value"),
+    [("due", "1700000000"), ("due", ""), ("next", "1"), ("schedule", ""), ("catch-up", "y")],
+)
+async def test_invalid_header_is_named(api, broker, header, value):
+    with pytest.raises(sybline.PublishError, match=f"invalid header x-sybline-{header}"):
+        await broker.publish("q", b"job", headers=occurrence(api.log.now_ms()) | {f"x-sybline-{header}": value})

@@ -1,0 +1,96 @@
+"""Real schedulers enqueue each occurrence once. BEAT_ROUNDS and BEAT_SEED give a longer or another series of kills."""
+
+import asyncio
+import os
+import random
+import sqlite3
+from contextlib import closing
+from itertools import pairwise
+
+import pytest
+
+from sybline.v1.queues_pb2 import ListSchedulesRequest
+from tests.support.admin_cli import ask
+from tests.support.beats import beside_cluster
+from tests.support.waiting import HANG_S, wait_for, wall_clock_s
+
+pytestmark = pytest.mark.integration
+ROUNDS, SEED = int(os.environ.get("BEAT_ROUNDS") or 2), int(os.environ.get("BEAT_SEED") or 0)
+ENTRIES = """
+app.conf.beat_schedule = {f"every {each}": {"task": "job", "schedule": each} for each in (1, 3)}
+celery.signals.beat_init.connect(lambda **_: open(f"started-{os.getpid()}", "w").close(), weak=False)
+"""
+DJANGO = """
+import django, django.conf
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "OPTIONS": {"timeout": 60}}
+django.conf.settings.configure(INSTALLED_APPS=["django_celery_beat"], DATABASES={"default": database})
+django.setup()
+app.conf.beat_scheduler = "django_celery_beat.schedulers:DatabaseScheduler"
+if __name__ == "__main__":
+    from datetime import timedelta
+    from django.core.management import call_command
+    from django.utils.timezone import now
+    from django_celery_beat.models import *
+
+    call_command("migrate", verbosity=0)
+    second = IntervalSchedule.objects.create(every=1, period="seconds")
+    for name, fields in {
+        "every 1": {"interval": second},
+        "clocked": {"clocked": ClockedSchedule.objects.create(clocked_time=now()), "one_off": True},
+        "one-off": {"interval": second, "one_off": True},
+        "expired": {"interval": second, "expires": now()},
+        "tomorrow": {"interval": second, "start_time": now() + timedelta(1)},
+        "yearly": {"crontab": CrontabSchedule.objects.create(
+            minute=0, hour=9, day_of_month=29, month_of_year=2, timezone="Asia/Tokyo"
+        )},
+    }.items():
+        PeriodicTask.objects.create(name=name, task="job", **fields)
+"""
+
+
+async def wait_for_runs(beats, seconds):
+    until_s = wall_clock_s() + seconds
+    await wait_for(lambda: max(beats.dues_s("every 1"), default=0) > until_s, what="further runs", poll_s=0.1)
+
+
+def steps_s(beats, schedule):
+    return {later - earlier for earlier, later in pairwise(beats.dues_s(schedule))}
+
+
+async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_are_killed(tmp_path):
+    print(f"seed {SEED}")
+    rng, schemes = random.Random(SEED), ("amqp", "amqp", "sybline")
+    async with beside_cluster(tmp_path, ENTRIES) as beats:
+        running = [beats.start(scheme=each) for each in schemes]
+        for _ in range(ROUNDS):
+            await wait_for(lambda: all((tmp_path / f"started-{each.pid}").exists() for each in running), what="beats")
+            await wait_for_runs(beats, 1)
+            leader = await beats.cluster.wait_leader()
+            for victim in rng.sample(range(3), rng.randint(1, 2)):
+                running[victim].kill()
+                running[victim] = beats.start(scheme=schemes[victim])
+                await asyncio.sleep(rng.random())
+            beats.cluster[leader].kill()
+            await wait_for_runs(beats, 1)
+            await beats.cluster.restart(leader)
+        await wait_for(lambda: max(steps_s(beats, "every 1")) == 1, what="overtaken occurrences")
+        print(f"{sum(map(len, beats.seen.values()))} occurrences through {ROUNDS} failovers")
+        assert (steps_s(beats, "every 1"), steps_s(beats, "every 3")) == ({1}, {3})
+    assert not list(tmp_path.glob("celerybeat*"))
+
+
+async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_path):
+    async with beside_cluster(tmp_path, DJANGO, members=1) as beats:
+        assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
+        beats.start(), beats.start()
+        await wait_for(lambda: len(beats.seen["every 1"]) >= 4, what="four runs", poll_s=0.1)
+        assert steps_s(beats, "every 1") == {1}
+        assert {name: len(each) for name, each in beats.seen.items() if name != "every 1"} == {
+            "clocked": 1,
+            "one-off": 1,
+        }
+        listed = await ask(beats.cluster.addresses[0], "Queues.ListSchedules", ListSchedulesRequest())
+        assert (listed.schedules[-1].name, listed.schedules[-1].next_run_at_ms % 86_400_000) == ("yearly", 0)
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        ran = database.execute("SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL")
+        assert dict(ran) == {"every 1": 1, "clocked": 0, "one-off": 0}
