@@ -270,7 +270,10 @@ class Model(Messages):
             return Reason.FORBIDDEN, 0
         if fit(in_time):
             return Reason.DELAY_TOO_LONG if in_time < len(messages) else None, in_time
-        return Reason.QUEUE_FULL, next(count for count in range(in_time) if not fit(count + 1))
+        fitting = [fit(count + 1) for count in range(in_time)]
+        if any(fitting[fitting.index(False) :]):
+            raise UnspecifiedError("how many messages are accepted if a few do not fit, but more do")
+        return Reason.QUEUE_FULL, fitting.index(False)
 
     def _store_runs(self, runs: Runs, accepted: dict[Queue, list[Message]], rejections: KeyRejections) -> None:
         """Store the accepted messages in the order of the frame, and add what queues skip to `rejections`."""
