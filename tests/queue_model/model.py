@@ -211,6 +211,8 @@ class Model(Messages):
                 continue
             queues, place = self._queues_of(command, number), _place(runs, number, message)
             takers = [queue for queue in queues if not queue.is_duplicate(message, self.timer_ms)]
+            if any(q.is_above_limits() and q.options.limits_exclude_unacked and q.level(message) for q in takers):
+                raise UnspecifiedError("after how many new messages a queue returns to its limits")
             dropping = [queue for queue in takers if queue.options.overflow == "drop_oldest" and at]
             is_repeat = (number, message.unique_key) == (messages[at - 1][0], messages[at - 1][1].unique_key)
             if is_repeat and message.unique_key and any(each.until(message) for each in dropping):
