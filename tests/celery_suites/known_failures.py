@@ -1,5 +1,7 @@
 """A plugin of pytest for the suites of kombu and Celery: the tests that are left out or known to fail, and why."""
 
+import os
+
 import pytest
 
 # By a part of the test's id.
@@ -19,6 +21,10 @@ MAY_FAIL = {
     "fail_multiple_on_body_failure": SLOW,
     "test_chord_header_id_duplicated": "publishes a property that JSON cannot hold; fails with Redis too",
 }
+if os.environ.get("TEST_BROKER", "").startswith("amqp"):
+    MAY_FAIL["sent_event_respects_publish_retry"] = (
+        "patches a channel's basic_publish, which setup replaces for confirms"
+    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -6,6 +6,7 @@ from sybline.console.troubles import find_queue_problems
 from sybline.job_support import explain_missing_defaults
 from sybline.state_machine import commands as c
 from sybline.v1 import queues_pb2 as pb
+from tests.support.amqp import serving_amqp
 from tests.support.cluster import ADMIN
 from tests.support.definitions import apply, log_in
 from tests.support.python_client import connect
@@ -121,3 +122,13 @@ async def test_duplicate_is_returned_only_on_request_and_a_retry_is_none(amqp) -
     channel.publish("q", b"returned", headers=asking)
     assert ((await channel.receive())["reply_text"], (await channel.receive()).name) == ("DUPLICATE", "basic.ack")
     assert await drain(channel, "q") == [b"first", b"retry"]
+
+
+async def test_error_text_is_rejected_before_the_cluster_can_store_it() -> None:
+    async with serving_amqp(version=6) as amqp:
+        await publish(channel := await confirming(amqp, "q"), "q")
+        await channel.call("basic.get", queue="q")
+        reply = await channel.ask(
+            "queue.declare", queue="amq.sybline.error", arguments={"delivery-tag": 1, "error": "E"}
+        )
+        assert "upgraded" in reply["reply_text"]

@@ -13,7 +13,7 @@ from celery.utils.imports import symbol_by_name
 from celery.utils.serialization import UnpickleableExceptionWrapper
 
 from sybline.celery.envelope import ETA_HEADER
-from sybline.celery.links import BrokerLink, link_of
+from sybline.celery.links import AmqpLink, BrokerLink, link_of
 from sybline.job_support import explain_missing_defaults
 from sybline.util.error_texts import describe_error
 
@@ -37,6 +37,9 @@ class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
         self._consumer = consumer
+        is_green = getattr(consumer.pool, "is_green", False)
+        if is_green and not options.get("without_heartbeat") and isinstance(link_of(consumer.conninfo), AmqpLink):
+            log.warning("With this pool, Celery can hang after losing its connection: pass --without-heartbeat")
         consumer.update_strategies = partial(self._update_strategies, consumer.update_strategies)
         consumer.add_task_queue = partial(self._add_queue, consumer.add_task_queue)
         consumer.on_unknown_task = partial(self._on_invalid, consumer.on_unknown_task)

@@ -7,6 +7,8 @@ from kombu.exceptions import ContentDisallowed, SerializationError
 from kombu.utils.json import loads
 
 ETA_HEADER: Final = "x-sybline-eta"  # In place of `eta`, for a task that waits in the broker and never in a worker.
+# An expired task stays in its queue for Celery's default `result_expires`, so that a worker can mark it as revoked.
+EXPIRY_GRACE_S: Final = 86_400.0
 # What kombu and Celery raise for a message of an unexpected shape.
 MALFORMED: Final = (
     *(ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError),

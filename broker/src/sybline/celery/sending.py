@@ -11,6 +11,7 @@ from celery import Celery, chord
 from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
+from sybline import limits
 from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import (
     DELAY_HEADER,
@@ -21,8 +22,8 @@ from sybline.amqp_codec.properties import (
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
-from sybline.celery.envelope import ETA_HEADER
-from sybline.celery.links import BrokerLink, link_of
+from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S
+from sybline.celery.links import AmqpLink, BrokerLink, link_of
 from sybline.celery.task_options import options_of
 from sybline.job_options import JobOptions, is_next_run, to_delay_ms
 from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
@@ -31,7 +32,8 @@ from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 _DELIVERY_HEADERS: Final = (DELAY_HEADER, ETA_HEADER, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, "x-death")
 _JOB_HEADERS: Final = (GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER)
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
-_DECLARE_AT: Final = 10  # Among the arguments of kombu's `Producer._publish`: the task's queue, unless it is broadcast.
+# Among the arguments of kombu's `Producer._publish`. The last has the task's queue, unless the task is broadcast.
+_HEADERS_AT, _PROPERTIES_AT, _DECLARE_AT = 4, 5, 10
 # The header and the arguments of the chord that is being sent.
 _chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("chord", default=None)
 
@@ -160,6 +162,9 @@ def _send(link: BrokerLink | None, producer: Any, send_task: Callable[[], Any]) 
             publish(*values, **named)
             return
         link.check_broker(producer.channel)
+        if isinstance(link, AmqpLink):  # The other transport always does this.
+            properties = _with_expiry_grace(values[_HEADERS_AT], values[_PROPERTIES_AT])
+            values = (*values[:_PROPERTIES_AT], properties, *values[_PROPERTIES_AT + 1 :])
         send = partial(publish, *values, **named)
         duplicates.append(link.publish(producer.channel, send, needs_route=bool(values[_DECLARE_AT])))
 
@@ -170,6 +175,14 @@ def _send(link: BrokerLink | None, producer: Any, send_task: Callable[[], Any]) 
         producer._publish = publish
     result.is_duplicate = any(duplicates)
     return result
+
+
+def _with_expiry_grace(headers: Mapping[str, Any], properties: dict[str, Any]) -> dict[str, Any]:
+    """Keep an expired task for a worker to revoke. If the broker removed it, its result would stay pending."""
+    if not headers.get("expires") or headers.get("ignore_result") or "expiration" not in properties:
+        return properties
+    ttl_ms = min(int(properties["expiration"]) + round(EXPIRY_GRACE_S * 1000), limits.TTL_MS_MAX)
+    return properties | {"expiration": str(ttl_ms)}
 
 
 @cache  # The class is patched once.

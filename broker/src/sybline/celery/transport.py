@@ -12,6 +12,7 @@ from sybline.addresses import CLIENT_PORT
 from sybline.celery import urls
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.declarations import Declarations
+from sybline.celery.envelope import EXPIRY_GRACE_S
 from sybline.celery.grpc_link import GrpcLink
 from sybline.celery.publishing import Publisher
 from sybline.celery.sharing import SharedBroker
@@ -23,7 +24,6 @@ from sybline.client.errors import BrokerError, ClosedError, TokenExpiredError, U
 from sybline.util.durations import to_seconds
 
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
-EXPIRY_GRACE_S: Final = 86_400.0  # Celery's default `result_expires`.
 
 urls.patch_kombu_url_parser()
 if find_spec("celery") is not None:

@@ -47,7 +47,7 @@ _REQUIRED: Final = {
     "sybline.v1.CountMessagesRequest": "name",
     "sybline.v1.CreateExchangeRequest": "name kind",
     "sybline.v1.ConfigureGroupsRequest": "name groups",
-    "sybline.v1.ConfigureQueueRequest": "name options",
+    "sybline.v1.ConfigureQueueRequest": "name",
     "sybline.v1.CreateQueueRequest": "name",
     "sybline.v1.CreateUserRequest": "username password",
     "sybline.v1.DeclareQueueRequest": "name",
