@@ -51,6 +51,8 @@ class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not
             link.check_broker(consumer.connection.default_channel)
             for queue in consumer.task_consumer.queues:
                 self._prepare(link, queue)
+        if isinstance(link, AmqpLink):
+            _report_lost_connection(consumer.connection)
 
     def _add_queue(self, add: Callable[..., None], queue: str, *values: Any, **options: Any) -> None:
         add(queue, *values, **options)
@@ -85,6 +87,21 @@ class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not
         _explain_reject(self._consumer.conninfo, message, describe_error(error))
         message.ack = message.reject
         log_and_ack(message, error)
+
+
+def _report_lost_connection(connection: Any) -> None:
+    """Make a worker's loop fail once its connection is lost, so that Celery restarts its consumers.
+
+    With gevent, a task's ack can notice the loss first. kombu would then reconnect silently, without any consumer.
+    """
+    original, drain_events = connection.connection, connection.drain_events
+
+    def drain_if_connected(**options: Any) -> Any:
+        if not original.connected:
+            raise ConnectionError("the connection to the broker was lost")
+        return drain_events(**options)
+
+    connection.drain_events = drain_if_connected
 
 
 def _explain_reject(connection: Any, message: Any, error: str) -> None:
