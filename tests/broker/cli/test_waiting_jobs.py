@@ -8,8 +8,11 @@ from tests.support.python_client import connect
 async def test_job_is_cancelled_or_loses_its_key(api: Api, typed: Typed) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")
-        for key in "aab":
-            await broker.publish("q", b"job", unique_key=key, replace=True)
+    assert await typed("publish q old new --unique-key a --replace") == (0, "published: 2")
+    published = await typed("publish q 1 2 --unique-key b --unique-until ack --unique-for 5m")
+    assert published == (0, "published: 2, of which duplicates: 1\nsybline: message 2 is a duplicate in: q")
+    status, text = await typed("publish q job --replace")
+    assert (status, "need a --unique-key" in text) == (2, True)
     assert await typed("queues cancel q a") == (0, "1 message cancelled")
     shown = " ".join((await typed("queues show q"))[1].replace(":", "").split())
     assert all(each in shown for each in ("replaced 1 by", "cancelled 1 by", "unique keys 1 taken"))

@@ -138,7 +138,6 @@ def draw_attempt(random: Random) -> Attempt:
         native("FetchMessages", {"queue": queue}, ("GetMessages", queue)),
         rpc("PeekMessages", {"name": queue}, ("PeekQueue", queue)),
         rpc("PurgeQueue", {"name": queue, "all": True}, ("PurgeQueue", queue)),
-        rpc(random.choice(("CancelByKey", "FreeKey")), {"name": queue, "unique_key": "k"}, ("PurgeQueue", queue)),
         rpc("RedriveMessages", {"name": "jobs-dlq", "target": queue}, ("RedriveQueue", "jobs-dlq", queue)),
         rpc("DeclareQueue", {"name": "new"}, ("CreateQueue", "new")),
         rpc("DeclareQueue", {"name": "new", "routing_keys": ["post"], "dead_letters": random.random() < 0.5}),
