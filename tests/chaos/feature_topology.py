@@ -81,7 +81,7 @@ FLOW_CONTROLLED = (
     "periodic",
     "reminders",
 )  # From state version 6 on.
-LATER, HELD = "later", "amq.delayed.later"  # A delayed exchange, and its holding queue.
+LATER = "later"  # a delayed exchange
 EXCEPTIONS = {("tenants", "vip"): {"rate_limit": 10, "rate_burst": 3, "max_unacked": 1}}  # By queue and group.
 CROWDED = "crowded"  # a fanout exchange
 CROWDED_QUEUES = ("drops", "skips")

@@ -4,11 +4,12 @@ import asyncio
 import logging
 import random
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import sybline
 from sybline.client.status import log as client_log
-from sybline.v1.exchanges_pb2 import CreateExchangeRequest
+from sybline.v1.exchanges_pb2 import CreateExchangeRequest, GetExchangeRequest
 from tests.chaos import feature_topology as topology
 from tests.chaos.feature_checker import Finding, check, summarise
 from tests.chaos.feature_load import FeatureLoad
@@ -79,6 +80,7 @@ async def run_features(directory: Path, plan: Plan, seed: int) -> FeatureOutcome
                     await run_rounds(Chaos(cluster, load, plan, rng), plan.faults(rng))
                     load.stop_publishing()
                     await asyncio.wait(publishers)  # Each call has a timeout.
+                    await wait_until(partial(_has_routed_all, cluster), what="the delayed exchange", poll_s=0.5)
                     problems = await _drain(publishing, load.temporary_queues)
                     for task in consumers:
                         task.cancel()
@@ -91,13 +93,16 @@ async def run_features(directory: Path, plan: Plan, seed: int) -> FeatureOutcome
     return FeatureOutcome(load, check(load.ledger), problems)
 
 
+async def _has_routed_all(cluster: Cluster) -> bool:
+    response = await ask(cluster.addresses[0], "Exchanges.GetExchange", GetExchangeRequest(name=topology.LATER))
+    return not response.exchange.messages_delayed
+
+
 async def _drain(broker: sybline.Broker, temporary_queues: list[str]) -> list[str]:
     """Wait until the queues are empty and the temporary ones are gone, and return what is left."""
     left: dict[str, sybline.QueueInfo | None] = dict.fromkeys(temporary_queues)
 
     async def is_drained() -> bool:
-        if (held := await broker.queue_info(topology.HELD)).scheduled + held.parked:
-            return False  # If they stay, the checker reports them as lost.
         for queue in [*(left.keys() - topology.QUEUES), *topology.QUEUES]:  # The dead letters come last.
             try:
                 info = left[queue] = await broker.queue_info(queue)

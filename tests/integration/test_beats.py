@@ -82,7 +82,8 @@ async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_
 async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_path):
     async with beside_cluster(tmp_path, DJANGO, members=1) as beats:
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
-        beats.start(), beats.start()
+        beats.start()
+        beats.start()
         await wait_for(lambda: len(beats.seen["every 1"]) >= 4, what="four runs", poll_s=0.1)
         assert steps_s(beats, "every 1") == {1}
         assert {name: len(each) for name, each in beats.seen.items() if name != "every 1"} == {

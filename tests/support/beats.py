@@ -28,7 +28,10 @@ class Beats(ExitStack):
         url = ";".join(map(self.cluster.amqp_url, self.cluster.members))
         if scheme == "sybline":
             url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(self.cluster.addresses)}"
-        command = [sys.executable, *(arguments or ("-m", "celery", "-A", "shop", "beat", "--loglevel", "warning"))]
+        command = [
+            sys.executable,
+            *(arguments or ("-m", "celery", "--quiet", "-A", "shop", "beat", "--loglevel", "warning")),
+        ]
         process = self.enter_context(subprocess.Popen(command, cwd=self._directory, env=os.environ | {"BROKER": url}))
         self.callback(process.kill)
         return process

@@ -4,7 +4,10 @@ import logging
 import math
 import random
 import uuid
+from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from celery import beat
@@ -47,10 +50,24 @@ class _Progress:
     retry_s: float = 0.0
     failures: int = 0
     is_removed: bool = False
+    was_first: bool = False  # This scheduler's latest occurrence was enqueued.
+
+    def has_due_run(self, now_ms: int) -> bool:
+        return self.due_ms is not None and self.due_ms <= now_ms
 
     def wait_s(self, now_ms: int, now_s: float) -> float:
         due_s = math.inf if self.due_ms is None else (self.due_ms - now_ms) / 1000
         return max(self.retry_s - now_s, min(due_s, self.announce_s - now_s))
+
+
+def _share_work(due: list[_Progress]) -> Iterator[_Progress]:
+    """Yield all entries in turn, but jump to a random one wherever another scheduler has been first."""
+    left, was_first = deque(due), False
+    while left:
+        if not was_first:
+            left.rotate(random.randrange(len(left)))
+        yield (progress := left.popleft())
+        was_first = progress.was_first
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
@@ -84,9 +101,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         self._follow_entries()
         now_ms, now_s = self._clock.now_ms(), self._clock.monotonic_s()
         due = [each for each in self._progress.values() if each.wait_s(now_ms, now_s) <= 0]
-        # Schedulers that begin at different entries share the work of a busy minute.
-        first = random.randrange(len(due) or 1)
-        for progress in sorted(due[first:] + due[:first], key=lambda each: (each.due_ms or math.inf) > now_ms):
+        runs = [each for each in due if each.has_due_run(now_ms)]
+        announcements = [each for each in due if not each.has_due_run(now_ms)]
+        for progress in chain(_share_work(runs), announcements):
             if not self._attempt(progress):
                 return _RETRY_S[0]
         now_ms, now_s = self._clock.now_ms(), self._clock.monotonic_s()
@@ -148,7 +165,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             progress.due_ms = times.latest(now_ms, self._catch_up_ms) or times.after(now_ms)
         if (due_ms := progress.due_ms) is not None and due_ms <= now_ms:
             next_ms, is_catch_up = times.after(due_ms), due_ms <= progress.since_ms and not isinstance(times, Once)
-            self._send(entry, producer, self._headers(entry, due_ms, next_ms) | {CATCH_UP_HEADER: is_catch_up})
+            headers = self._headers(entry, due_ms, next_ms) | {CATCH_UP_HEADER: is_catch_up}
+            progress.was_first = self._send(entry, producer, headers)
             progress.due_ms = next_ms
         else:
             announce(self.app, producer, entry, self._headers(entry, 0, due_ms))
@@ -158,7 +176,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         times = {DUE_HEADER: due_ms, NEXT_HEADER: next_ms or 0, CLOCK_HEADER: self._clock.now_ms()}
         return {SCHEDULE_HEADER: shorten_name(str(entry.name), limits.SCHEDULE_NAME_BYTES_MAX), **times}
 
-    def _send(self, entry: Any, producer: Any, headers: dict[str, Any]) -> None:
+    def _send(self, entry: Any, producer: Any, headers: dict[str, Any]) -> bool:
         task_id = uuid.uuid5(_TASK_IDS, f"{entry.task} {entry.name} {headers[DUE_HEADER]}")
         options = {"task_id": str(task_id), **entry.options, **PUBLISH_OPTIONS}
         options["headers"] = {**(options.get("headers") or {}), **headers}
@@ -169,6 +187,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         if is_enqueued:
             log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
         self.on_confirmed(entry, is_enqueued=is_enqueued)
+        return is_enqueued
 
     def _ensure_connected(self) -> Any:
         self.connection.ensure_connection(interval_start=0.2, interval_step=0.2, interval_max=1, timeout=2 * TIMEOUT_S)
