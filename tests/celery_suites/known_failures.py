@@ -21,6 +21,12 @@ MAY_FAIL = {
     "fail_multiple_on_body_failure": SLOW,
     "test_chord_header_id_duplicated": "publishes a property that JSON cannot hold; fails with Redis too",
 }
+LATE_ACKS = "expects that a running task is acked already"
+FAILING_WITH_SETUP = {
+    "test_Inspect::test_active": LATE_ACKS,
+    "test_Inspect::test_query_task": LATE_ACKS,
+    "test_Inspect::test_scheduled": "a countdown waits in the broker, and not in the worker",
+}
 if os.environ.get("TEST_BROKER", "").startswith("amqp"):
     MAY_FAIL["sent_event_respects_publish_retry"] = (
         "patches a channel's basic_publish, which setup replaces for confirms"
@@ -35,3 +41,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for part, reason in (FAILING | MAY_FAIL).items():
             if part in item.nodeid:
                 item.add_marker(pytest.mark.xfail(reason=reason, strict=part in FAILING))
+        reason = FAILING_WITH_SETUP.get(item.nodeid.partition("::")[2], "")
+        if reason and config.pluginmanager.has_plugin("tests.celery_suites.with_setup"):
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=True))

@@ -2,17 +2,10 @@
 
 from typing import Any
 
-import pytest
 from celery.contrib.testing import app as testing
 
 import sybline.celery
 
-LATE_ACKS = "expects that a running task is acked already"
-DIFFERENT = {
-    "test_Inspect::test_active": LATE_ACKS,
-    "test_Inspect::test_query_task": LATE_ACKS,
-    "test_Inspect::test_scheduled": "a countdown waits in the broker, and not in the worker",
-}
 _create_app = testing.TestApp
 
 
@@ -23,9 +16,3 @@ def _create_app_with_setup(*values: Any, **options: Any) -> Any:
 
 
 testing.TestApp = _create_app_with_setup
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if reason := DIFFERENT.get(item.nodeid.partition("::")[2]):
-            item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
