@@ -189,6 +189,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         self.on_confirmed(entry, is_enqueued=is_enqueued)
         return is_enqueued
 
+    def close(self) -> None:
+        super().close()
+        self._disconnect()  # Celery 5.5 leaves the connection open.
+
     def _ensure_connected(self) -> Any:
         self.connection.ensure_connection(interval_start=0.2, interval_step=0.2, interval_max=1, timeout=2 * TIMEOUT_S)
         if (link := link_of(self.connection)) is not None:
