@@ -59,6 +59,7 @@ async def test_late_ack_of_a_purged_job_succeeds(scene):
 @pytest.mark.parametrize("state", ["READY", "BLOCKED"])
 async def test_purge_deletes_exactly_what_was_counted(scene, monkeypatch, state):
     monkeypatch.setattr(scans, "SLICE_MESSAGES", 1)  # Each deletion can change the state of the next message.
+    monkeypatch.setattr(scans, "_BATCH_MESSAGES_MIN", 1)
     await scene.create()
     await scene.set_pause(True)
     selected = pb.MessageFilter(states=[f"MESSAGE_STATE_{state}"])
@@ -69,6 +70,8 @@ async def test_purge_deletes_exactly_what_was_counted(scene, monkeypatch, state)
         return
     monkeypatch.setattr(scans, "CALL_S", 60)
     seen = [each.body for each in (await scene.call("FindMessages", filter=selected)).messages]
+    info = await scene.broker.queue_info("q")
+    assert len(seen) == (info.blocked if state == "BLOCKED" else info.ready - info.blocked)
     assert (await scene.call("CountMessages", filter=selected)).matched == len(seen)
     assert (await scene.call("PurgeMatching", filter=selected)).purged == len(seen)
     assert await scene.bodies() == [each for each in JOBS if each not in seen]
