@@ -308,12 +308,14 @@ class Messages:
         takers = [target for target in targets if target is queue or self._takes(target, letter)]
         may_miss = bool(takers) and all(each in takers or each.options.skips_dead_letters_when_full for each in targets)
         if targets and not may_miss:
+            if any(self._is_duplicate(letter, each) for each in routed):
+                raise UnspecifiedError("when a parked message notices that its key has become free in another target")
             message.awaited = frozenset(each.name for each in targets if each not in takers)
             return None
         aside = [each for each in takewhile(lambda each: each is not message, queue.parked) if each.lane is not None]
         if any(each.lane == queue.letter_key(message) for each in aside):
             return None
-        if message.lane is None and any(target.name in each.awaited for each in aside for target in takers):
+        if any(target.name in each.awaited for each in aside for target in takers):
             raise UnspecifiedError("which of its full queues an earlier dead letter has reserved")
         return takers
 
