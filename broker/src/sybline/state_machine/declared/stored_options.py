@@ -1,5 +1,6 @@
 """The options of a queue as the state keeps them. `queue_options` has their ranges and descriptions."""
 
+import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, Final, Literal, NamedTuple, TypeAlias
 
@@ -126,6 +127,8 @@ class StoredOptions(NamedTuple):
         """Build the stored form from a mapping of option names to values; the inverse of `by_name`."""
         others = dict(options)
         size, max_bytes, attempts = map(others.pop, NO_LIMITS)
+        if "overflow" in others:  # msgspec omits a default only if it is the same object, as it is after a restart.
+            others["overflow"] = sys.intern(others["overflow"])
         return cls(QueueConfig(size, attempts or NO_RETRY_LIMIT, dead_letters, max_bytes), QueueFeatures(**others))
 
     def by_name(self) -> dict[str, Any]:
