@@ -93,9 +93,15 @@ def broker_install(tmp_path_factory, wheel):
 
 
 @pytest.fixture(scope="module")
-def url(broker_install):
+def amqp_port():
+    return free_port()
+
+
+@pytest.fixture(scope="module")
+def url(broker_install, amqp_port):
     (broker_install.directory / "password").write_text(ADMIN_PASSWORD)
-    ports = [f"--{name}-port={free_port()}" for name in ("grpc", "http", "peer", "console")]
+    ports = [f"--{name}-port={free_port()}" for name in ("grpc", "http", "peer", "console", "management")]
+    ports.append(f"--amqp-port={amqp_port}")
     command = ["sybline", "dev", "--members=1", "--output=json", "--password-file=password", *ports]
     with broker_install.running(*command, stdout=subprocess.PIPE) as process:
         line = process.stdout.readline()
@@ -110,7 +116,7 @@ def test_each_extra_is_tried():
 
 
 def test_broker_has_all_its_commands_and_the_broker_for_tests(broker_install):
-    broker_install.run("python", "import_all.py", "sybline", "sybline.celery", "sybline.tracing")
+    broker_install.run("python", "import_all.py", "sybline", "sybline.celery", "sybline.dramatiq", "sybline.tracing")
     assert broker_install.run("python", "use_testing.py") == "in memory\n"
 
 
@@ -138,9 +144,9 @@ def test_celery_runs_a_task(tmp_path, wheel, url, versions):
 
 
 @with_both_versions
-def test_dramatiq_declares_an_actor(tmp_path, wheel, versions):
-    program = "import dramatiq, sybline.dramatiq as s; dramatiq.actor(abs, broker=s.SyblineBroker(), tenant='x')"
-    Install(tmp_path, wheel, "dramatiq", versions).run("python", "-c", program)
+def test_dramatiq_runs_an_actor(tmp_path, wheel, url, amqp_port, versions):
+    amqp_url = f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp_port}"
+    assert Install(tmp_path, wheel, "dramatiq", versions).run("python", "use_dramatiq.py", amqp_url) == "acme\n"
 
 
 @with_both_versions
@@ -199,9 +205,8 @@ def write_kubeconfig(path, server):
 def downgraded(tmp_path_factory, wheel):
     """All extras and the tools of the tests, after an application has downgraded the client's packages."""
     install = Install(tmp_path_factory.mktemp("downgraded"), wheel, ",".join(EXTRAS))
-    install.add(
-        "--constraint", LOCK, "pytest-asyncio", "pytest-timeout", "hypothesis", "opentelemetry-sdk", "pika", "pamqp"
-    )
+    tools = "pytest-asyncio", "pytest-timeout", "hypothesis", "opentelemetry-sdk", "pika", "pamqp", "cronsim"
+    install.add("--constraint", LOCK, *tools)
     install.add_lowest(
         *PROJECT["dependencies"], "grpcio-health-checking>=1.62", "grpcio-reflection>=1.62", "grpcio-status>=1.62"
     )
