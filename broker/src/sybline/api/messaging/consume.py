@@ -346,7 +346,7 @@ class ConsumeStream:
         consumer = self._consumer
         self._is_keepalive_due = False
         response, machine = pb.ConsumeResponse(), self._api_context.machine()
-        if machine.ack_affects_publishes(consumer.key):
+        if (consumer.unacked or not consumer.is_settled) and machine.ack_affects_publishes(consumer.key):
             response.acks_affect_publishes = True
             response.acks_affect_other_keys = machine.shares_state_with_other_keys(consumer.key)
         if self._session is not None:
