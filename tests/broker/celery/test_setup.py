@@ -34,6 +34,11 @@ def url_of(amqp: Amqp, scheme: str = "amqp") -> str:
     return f"{scheme}://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}"
 
 
+def take_headers(app: Any) -> Any:
+    with app.connection() as connection:
+        return connection.default_channel.basic_get(app.conf.task_default_queue, no_ack=True).headers
+
+
 def start(app: Any) -> None:
     worker = SimpleNamespace(app=app, prefetch_multiplier=app.conf.worker_prefetch_multiplier)
     StartChecks(worker).create(worker)
@@ -90,6 +95,33 @@ def test_eager_mode_and_the_memory_transport_work() -> None:
     app.task(sync, shared=False, unique=True).apply_async([7], countdown=5)
     with app.connection() as connection:
         assert connection.default_channel.basic_get("in-memory", no_ack=True).headers["eta"]
+
+
+def test_subtask_with_copied_headers_does_not_get_its_parent_s_key() -> None:
+    app = new_app(task_default_queue="copied-headers")
+
+    @app.task(bind=True, shared=False, unique=True, unique_until="delivery")
+    def parent(self):
+        app.send_task("child", headers=self.request.headers)
+
+    parent.apply_async(headers={"trace": "7"})
+    parent.apply(headers=take_headers(app), throw=True)
+    assert take_headers(app).keys() & {"trace", "x-deduplication-header", "x-unique-until"} == {"trace"}
+
+
+def test_tenant_is_inherited_through_a_task_that_runs_inline() -> None:
+    app = new_app(task_default_queue="inline")
+
+    @app.task(shared=False)
+    def inner():
+        app.send_task("child")
+
+    @app.task(shared=False)
+    def outer():
+        inner.apply(throw=True)
+
+    outer.apply(headers={"x-sybline-group": "acme"}, throw=True)
+    assert take_headers(app)["x-sybline-group"] == "acme"
 
 
 def test_another_broker_is_an_error() -> None:

@@ -8,6 +8,7 @@ from functools import cache, partial, wraps
 from typing import Any, Final
 
 from celery import Celery, chord
+from celery._state import _task_stack
 from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
@@ -19,6 +20,7 @@ from sybline.amqp_codec.properties import (
     GROUP_HEADER,
     UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
+    UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
@@ -31,6 +33,7 @@ from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 # A retry copies its task's headers. The first kind is true of one delivery only, and the second of the whole job.
 _DELIVERY_HEADERS: Final = (DELAY_HEADER, ETA_HEADER, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, "x-death")
 _JOB_HEADERS: Final = (GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER)
+_UNIQUE_HEADERS: Final = {*_JOB_HEADERS, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER} - {GROUP_HEADER}
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
 # Among the arguments of kombu's `Producer._publish`. The last has the task's queue, unless the task is broadcast.
 _HEADERS_AT, _PROPERTIES_AT, _DECLARE_AT = 4, 5, 10
@@ -85,10 +88,10 @@ class TaskSender:
             headers = {key: value for key, value in headers.items() if key not in _DELIVERY_HEADERS}
             if options.get("task_id") == request.id:  # `retry(headers=…)` replaces them all.
                 headers = {key: inherited[key] for key in _JOB_HEADERS if key in inherited} | headers
+        elif running and _has_copied_key(headers, running):  # Its subtasks would be duplicates of each other.
+            headers = {key: value for key, value in headers.items() if key not in _UNIQUE_HEADERS}
         args, kwargs = options.get("args") or (), options.get("kwargs") or {}
-        if GROUP_HEADER not in headers and (
-            tenant := self._tenant_of(name, args, kwargs) or inherited.get(GROUP_HEADER)
-        ):
+        if GROUP_HEADER not in headers and (tenant := self._tenant_of(name, args, kwargs) or _inherited_tenant()):
             headers[GROUP_HEADER] = tenant
         if (own := self._find_options(name)) is not None:
             headers = own.unique_headers(args, kwargs) | headers
@@ -141,6 +144,18 @@ class TaskSender:
         else:
             eta = maybe_make_aware(maybe_iso8601(given), self._app.timezone)
         return {DELAY_HEADER: to_delay_ms(name, eta.timestamp() - now.timestamp()), ETA_HEADER: eta.isoformat()}
+
+
+def _has_copied_key(headers: Mapping[str, Any], running: Any) -> bool:
+    """Return whether the headers have the key that was built from the running task's name and arguments."""
+    key = (running.request.headers or {}).get(UNIQUE_KEY_HEADER)
+    return str(key).startswith(f"{running.name}:") and key == headers.get(UNIQUE_KEY_HEADER)
+
+
+def _inherited_tenant() -> Any:
+    """Return the running task's tenant. One that another task runs with `apply()` has no headers of its own."""
+    tenants = ((task.request.headers or {}).get(GROUP_HEADER) for task in reversed(_task_stack.stack))
+    return next(filter(None, tenants), None)
 
 
 def _is_part_of_job(options: Mapping[str, Any], running: Any) -> bool:
