@@ -124,6 +124,12 @@ def test_tenant_is_inherited_through_a_task_that_runs_inline() -> None:
     assert take_headers(app)["x-sybline-group"] == "acme"
 
 
+def test_task_option_in_a_call_is_an_error() -> None:
+    task = new_app().task(sync, shared=False, unique=True)
+    with pytest.raises(TypeError, match="unique is an option of a task"):
+        task.apply_async([7], unique=False)
+
+
 def test_another_broker_is_an_error() -> None:
     with pytest.raises(UnsupportedBrokerError, match="the transport is filesystem"):
         start(new_app("filesystem://"))

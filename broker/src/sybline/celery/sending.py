@@ -27,7 +27,7 @@ from sybline.amqp_codec.properties import (
 from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S
 from sybline.celery.links import AmqpLink, BrokerLink, link_of
 from sybline.celery.task_options import options_of
-from sybline.job_options import JobOptions, is_next_run, to_delay_ms
+from sybline.job_options import OPTION_NAMES, JobOptions, is_next_run, to_delay_ms
 from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 
 # A retry copies its task's headers. The first kind is true of one delivery only, and the second of the whole job.
@@ -50,6 +50,8 @@ class TaskSender:
 
     def __call__(self, name: str, *values: Any, **options: Any) -> Any:
         app = self._app
+        if misplaced := sorted(options.keys() & OPTION_NAMES):  # Celery would ignore it.
+            raise TypeError(f"{name}: {misplaced[0]} is an option of a task, not of a call; set it in @app.task(…)")
         options.update(zip(_PARAMETERS, values, strict=False))
         headers = options["headers"] = self._build_headers(name, options)
         given = options.pop("producer", None) or options.pop("publisher", None)
