@@ -165,7 +165,8 @@ def _to_canonical(value: Any) -> Any:
     if isinstance(value, Set):
         return sorted(map(_to_canonical, value), key=json.dumps)
     if dataclasses.is_dataclass(type(value)):
-        return _to_canonical(dataclasses.asdict(value))
+        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        return [type(value).__qualname__, _to_canonical(fields)]
     if hasattr(type(value), "model_dump"):  # A model of pydantic.
-        return _to_canonical(value.model_dump())
+        return [type(value).__qualname__, _to_canonical(value.model_dump())]
     raise TypeError(f"a unique key cannot be built from a value of the type {type(value).__name__}")

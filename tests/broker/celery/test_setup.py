@@ -1,6 +1,7 @@
 """`sybline.celery.setup` without a worker. tests/integration/jobs has real ones."""
 
 import asyncio
+from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
 from typing import Any
@@ -128,6 +129,13 @@ def test_task_option_in_a_call_is_an_error() -> None:
     task = new_app().task(sync, shared=False, unique=True)
     with pytest.raises(TypeError, match="unique is an option of a task"):
         task.apply_async([7], unique=False)
+
+
+def test_objects_of_two_classes_have_two_keys() -> None:
+    key = JobOptions("sync", sync, {"unique": True}).unique_headers
+    created, deleted = (make_dataclass(name, ["id"]) for name in ("Created", "Deleted"))
+    assert key([created(1)], {}) == key([created(1)], {}) != key([deleted(1)], {})
+    assert key([created(created(1))], {}) != key([created(deleted(1))], {})
 
 
 def test_another_broker_is_an_error() -> None:
