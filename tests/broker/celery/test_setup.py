@@ -5,14 +5,17 @@ from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import quote
 
 import pytest
+from billiard.einfo import ExceptionInfo
 from celery import Celery
-from celery.exceptions import TaskRevokedError
+from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
 from sybline.celery import setup
 from sybline.celery.application import StartChecks
+from sybline.celery.consuming import JobQueues
 from sybline.job_options import JobOptions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server
 from tests.support.amqp import Amqp, serving_amqp
@@ -136,6 +139,25 @@ def test_objects_of_two_classes_have_two_keys() -> None:
     created, deleted = (make_dataclass(name, ["id"]) for name in ("Created", "Deleted"))
     assert key([created(1)], {}) == key([created(1)], {}) != key([deleted(1)], {})
     assert key([created(created(1))], {}) != key([created(deleted(1))], {})
+
+
+@pytest.mark.parametrize("error", [TimeLimitExceeded(1), WorkerLostError(), SystemExit(3)], ids=repr)
+def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(error: BaseException) -> None:
+    app = new_app(task_default_queue="aborted", backend="cache+memory://")
+    task = app.task(sync, shared=False, throws=(Exception,))
+    result = task.apply_async([7], headers={"x-last-attempt": True})
+    consumer = Mock(app=app, pool=None, conninfo=app.connection("amqp://"))  # It never connects.
+    JobQueues(consumer)
+    consumer.update_strategies()
+    with app.connection() as connection:
+        message = connection.default_channel.basic_get("aborted", no_ack=True)
+    requeues = []
+    request = task.Request(message, app=app, on_reject=lambda _log, _errors, requeue: requeues.append(requeue))
+    try:
+        raise error
+    except type(error):
+        request.on_failure(ExceptionInfo())
+    assert (requeues, result.state) == ([False], "FAILURE")
 
 
 def test_another_broker_is_an_error() -> None:

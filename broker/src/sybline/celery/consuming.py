@@ -149,10 +149,12 @@ class _DeadLettering:
     def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
         error, task = exc_info.exception, self.task
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-        if isinstance(error, (Ignore, *task.throws)):
+        is_lost = isinstance(error, WorkerLostError | SystemExit | KeyboardInterrupt)
+        is_aborted = is_lost or isinstance(error, TimeLimitExceeded | MemoryError)  # Even with `throws=(Exception,)`.
+        if isinstance(error, (Ignore, *task.throws)) and not is_aborted:
             return self._base.on_failure(exc_info, *values, **options)
         requeues, link = task.reject_on_worker_lost, link_of(self._broker)
-        is_last = isinstance(error, WorkerLostError) and link is not None and link.is_last_attempt(self.message)
+        is_last = is_lost and link is not None and link.is_last_attempt(self.message)
         if is_last:
             task.reject_on_worker_lost = False  # Celery then stores the failure, and calls the error callbacks.
         try:
