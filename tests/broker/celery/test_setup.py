@@ -1,6 +1,7 @@
 """`sybline.celery.setup` without a worker. tests/integration/jobs has real ones."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
@@ -141,7 +142,7 @@ def test_objects_of_two_classes_have_two_keys() -> None:
     assert key([created(created(1))], {}) != key([created(deleted(1))], {})
 
 
-@pytest.mark.parametrize("error", [TimeLimitExceeded(1), WorkerLostError(), SystemExit(3)], ids=repr)
+@pytest.mark.parametrize("error", [TimeLimitExceeded(1), WorkerLostError(), SystemExit(3), MemoryError()], ids=repr)
 def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(error: BaseException) -> None:
     app = new_app(task_default_queue="aborted", backend="cache+memory://")
     task = app.task(sync, shared=False, throws=(Exception,))
@@ -156,8 +157,10 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
     try:
         raise error
     except type(error):
-        request.on_failure(ExceptionInfo())
-    assert (requeues, result.state) == ([False], "FAILURE")
+        with suppress(MemoryError):  # Celery raises it again, and leaves its result to the task's process.
+            request.on_failure(ExceptionInfo())
+    assert requeues == [False]
+    assert result.state == "FAILURE" or isinstance(error, MemoryError)
 
 
 def test_another_broker_is_an_error() -> None:

@@ -159,8 +159,8 @@ class _DeadLettering:
             task.reject_on_worker_lost = False  # Celery then stores the failure, and calls the error callbacks.
         try:
             with self._handling(error):
-                if isinstance(error, MemoryError):  # Celery raises it again, and would leave the message unacked.
-                    self.reject(requeue=True)
+                if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
+                    self.reject(requeue=False)
                 return self._base.on_failure(exc_info, *values, **options)
         finally:
             if is_last:
