@@ -64,6 +64,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]
         RabbitmqBroker.channel.fdel(self)
 
     def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
+        if misplaced := [name for name in OPTION_NAMES if name != "tenant" and name in message.options]:
+            raise TypeError(f"{message.actor_name}: {misplaced[0]} is an option of the actor, not of one message")
         headers = self._unique_headers(message)
         if headers and self._is_part_of_job(message, headers[UNIQUE_KEY_HEADER]):
             headers[UNIQUE_RETRY_HEADER] = True

@@ -6,6 +6,7 @@ import inspect
 import json
 import math
 from collections.abc import Callable, Mapping, Sequence, Set
+from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -36,7 +37,9 @@ class JobOptions:
         self._name = name
         self._signature = inspect.signature(function)
         self._tenant = options.get("tenant")
-        if not (self._tenant is None or callable(self._tenant)):
+        if inspect.isfunction(self._tenant) or inspect.ismethod(self._tenant):
+            self._check_tenant_function(inspect.signature(self._tenant))
+        elif not (self._tenant is None or callable(self._tenant)):
             self._check_argument("tenant", self._tenant)
         self.debounce_s = self._read_debounce(options)
         unique = options.get("unique")
@@ -47,6 +50,18 @@ class JobOptions:
         if not (isinstance(value, str) and value in self._signature.parameters):
             names = ", ".join(self._signature.parameters) or "it has none"
             raise ValueError(f"{self._name}: {option} names {value!r}, which is not one of its arguments ({names})")
+
+    def _check_tenant_function(self, tenant: inspect.Signature) -> None:
+        """Reject a function that fits no call of the job. Callers may pass arguments by position or by name."""
+        own = self._signature.parameters.values()
+        if any(each.kind not in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY) for each in own):
+            return
+        names = [each.name for each in own if each.default is each.empty or each.name in tenant.parameters]
+        for positional in range(len(own) + 1):
+            with suppress(TypeError):
+                tenant.bind(*range(positional), **dict.fromkeys(names[positional:]))
+                return
+        raise ValueError(f"{self._name}: the tenant function takes {tenant}, but gets the arguments {self._signature}")
 
     def _read_seconds(self, option: str, duration: object, most_ms: int) -> float:
         seconds: Any = to_seconds(duration)
@@ -153,7 +168,8 @@ def _is_default(value: object, default: object) -> bool:
 def _to_canonical(value: Any) -> Any:
     """Return a JSON value that is equal for equal arguments in all processes, which a `repr` or a pickle is not."""
     if isinstance(value, Enum):
-        return _to_canonical(value.value)
+        is_plain = isinstance(value, str | int)  # It equals its value.
+        return _to_canonical(value.value if is_plain else [type(value).__qualname__, value.value])
     if isinstance(value, str | int | float | None):
         return int(value) if isinstance(value, float) and value.is_integer() else value
     if isinstance(value, UUID | Decimal | date | time | timedelta | PurePath | bytes):
@@ -168,5 +184,5 @@ def _to_canonical(value: Any) -> Any:
         fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
         return [type(value).__qualname__, _to_canonical(fields)]
     if hasattr(type(value), "model_dump"):  # A model of pydantic.
-        return [type(value).__qualname__, _to_canonical(value.model_dump())]
+        return [type(value).__qualname__, _to_canonical(dict(value))]
     raise TypeError(f"a unique key cannot be built from a value of the type {type(value).__name__}")

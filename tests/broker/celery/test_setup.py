@@ -4,19 +4,22 @@ import asyncio
 from contextlib import suppress
 from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
+from enum import Enum
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 from urllib.parse import quote
 
+import dramatiq
 import pytest
 from billiard.einfo import ExceptionInfo
-from celery import Celery
+from celery import Celery, chord
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
 from sybline.celery import setup
 from sybline.celery.application import StartChecks
 from sybline.celery.consuming import JobQueues
+from sybline.dramatiq import SyblineBroker
 from sybline.job_options import JobOptions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server
 from tests.support.amqp import Amqp, serving_amqp
@@ -200,3 +203,26 @@ async def test_sender_recreates_a_deleted_queue_delays_in_any_zone_and_ends_a_du
     async with serving_amqp() as amqp:
         await asyncio.to_thread(program, new_app(url_of(amqp), backend="rpc://"))
         assert amqp.api.log.machine.queue("celery").scheduled == 2
+
+
+@pytest.mark.parametrize("tenant", [lambda: "", lambda account, order, other: ""])
+def test_tenant_function_that_fits_no_call_is_an_error(tenant: Any) -> None:
+    with pytest.raises(ValueError, match="the tenant function takes"):
+        JobOptions("ship", lambda account, order: None, {"tenant": tenant})
+
+
+def test_members_of_two_enums_have_two_keys() -> None:
+    options = JobOptions("sync", sync, {"unique": True})
+    first, second = (options.unique_headers([Enum(name, "ONE").ONE], {}) for name in "AB")
+    assert first != second
+
+
+def test_chord_has_the_first_tenant_that_its_header_names() -> None:
+    app = new_app()
+    task = app.task(sync, shared=False, tenant="account")
+    assert app.send_task._first_tenant_of(chord([task.s(None), task.s("acme")], task.s()), ()) == "acme"
+
+
+def test_actor_option_in_a_dramatiq_message_is_an_error() -> None:
+    with pytest.raises(TypeError, match="unique is an option of the actor"):
+        dramatiq.actor(sync, broker=SyblineBroker()).send_with_options(args=("acme",), unique=True)

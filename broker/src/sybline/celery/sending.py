@@ -113,8 +113,9 @@ class TaskSender:
         args = signature.args if signature.immutable else (*args, *signature.args)
         if signature.subtask_type:
             tasks = getattr(signature.tasks, "tasks", signature.tasks)  # A chord may have a group.
-            first = next(iter(tasks), None)
-            return "" if first is None else self._first_tenant_of(self._app.signature(first), args)
+            if signature.subtask_type == "chain":  # Its later links get results, which are not known yet.
+                tasks = tasks[:1]
+            return next(filter(None, (self._first_tenant_of(self._app.signature(each), args) for each in tasks)), "")
         if explicit := (signature.options.get("headers") or {}).get(GROUP_HEADER):
             return str(explicit)
         try:
