@@ -11,6 +11,8 @@ from tests.support.python_client import connect
 from tests.support.tenants import confirming, publish
 
 HELD = "amq.delayed.later"
+KEY = {"x-deduplication-header": "order-7"}
+REPLACE = KEY | {"x-unique-replace": True}
 
 
 async def declare(channel, name="later", **more):
@@ -101,11 +103,60 @@ async def test_messages_outlive_their_exchange_and_its_empty_queue_does_not(amqp
 
 
 async def test_target_drops_the_duplicates_among_due_messages(amqp, channel):
-    await bind(channel, **{"x-unique-until": "ack"})
     for key in "aab":
         await send(channel, headers={"x-deduplication-header": key})
+    await bind(channel, **{"x-unique-until": "ack"})
     await pass_time(amqp, 6)
     assert counts(amqp) == (2, 0)
+
+
+@pytest.mark.parametrize("rule", [{"x-unique-until": "ack"}, {"x-unique-for": 60_000}, REPLACE])
+@pytest.mark.parametrize("kind", ["direct", "headers"])
+async def test_jobs_for_two_queues_do_not_share_a_key(amqp, channel, kind, rule):
+    arguments = {"x-delayed-type": kind}
+    await channel.call("exchange.declare", exchange=kind, exchange_type="x-delayed-message", arguments=arguments)
+    for queue in ("mail", "sms"):
+        key = queue if kind == "direct" else ""
+        await channel.call("queue.declare", queue=queue)
+        await channel.call("queue.bind", queue=queue, exchange=kind, routing_key=key, arguments={"to": queue})
+        for delay in (4_000, 5_000):
+            await send(channel, key, kind, delay, KEY | rule | {"to": queue})
+    assert amqp.api.log.machine.queue(f"amq.delayed.{kind}").scheduled == (4 if "x-unique-for" in rule else 2)
+    if kind == "direct":  # The other kind waits for the leader to read its headers.
+        await pass_time(amqp, 6)
+        assert (counts(amqp, "mail"), counts(amqp, "sms")) == ((1, 0), (1, 0))
+
+
+@pytest.mark.parametrize(("has_plain_target", "held"), [(False, 1), (True, 3)])
+async def test_burst_for_unique_queues_is_one_job_that_can_be_cancelled(amqp, channel, has_plain_target, held):
+    await bind(channel, **{"x-unique-until": "delivery"})
+    if has_plain_target:
+        await channel.call("queue.declare", queue="plain")
+        await channel.call("queue.bind", queue="plain", exchange="later", routing_key="q")
+    for _ in range(3):
+        await send(channel, headers=KEY)
+    assert amqp.api.log.machine.queue(HELD).scheduled == held
+    async with connect(amqp.api) as broker:
+        assert await broker.cancel(HELD, unique_key="order-7") == (0 if has_plain_target else 1)
+
+
+@pytest.mark.parametrize("delays", [(5, 0), (0, 5), (1, 5)])
+async def test_replacement_finds_its_job_before_and_behind_the_exchange(amqp, channel, delays):
+    await bind(channel)
+    async with connect(amqp.api) as broker:
+        for body, delay in zip((b"old", b"new"), delays, strict=True):
+            await broker.publish("q", body, exchange="later", delay=delay, unique_key="a", replace=True)
+            await pass_time(amqp, 2)
+    await pass_time(amqp, 6)
+    assert await drain(channel) == [b"new"]
+
+
+async def test_replacement_that_a_full_queue_rejects_keeps_the_held_job(amqp, channel):
+    await bind(channel, **{"x-max-length": 1, "x-overflow": "reject-publish"})
+    for headers in ({}, REPLACE | {"x-delay": 5_000}, REPLACE):
+        channel.publish("q", b"job", exchange="later", headers=headers)
+    assert await confirms(channel, 3) == ["ack", "ack", "nack"]
+    assert amqp.api.log.machine.queue(HELD).scheduled == 1
 
 
 async def test_waiting_messages_are_bounded_and_can_be_replaced_cancelled_and_run_now(amqp, channel, monkeypatch):

@@ -27,6 +27,9 @@ class UniqueRule(NamedTuple):
     is_retry: bool = False
     replaces: bool = False
     is_carried: bool = True  # A delay queue keeps the key for the next queue. Before state version 8, none did.
+    # Only a holding queue reads these two; see `delayed_routes.py`.
+    route_digest: bytes = b""
+    has_unique_targets: bool = False
 
     @property
     def may_be_dropped(self) -> bool:

@@ -94,10 +94,13 @@ class _UniqueKeys(SideTable[UniqueKeys]):
         table.of_messages.remove(key, end)
         if table.carried.messages:
             table.carried.remove(key, end)
+        if table.by_route.indexed:
+            table.by_route.remove(key, end)
 
     def on_clear(self, queue: Queue, table: UniqueKeys, kept: list[tuple[int, int]]) -> None:
         table.of_messages.keep_only(kept)
         table.carried.keep_only(kept)
+        table.by_route.keep_only(kept)
 
     def copy_rows(self, table: UniqueKeys, key: int, end: int, why: Transfer) -> Arrival:
         rows = list(table.of_messages.between(key, end))

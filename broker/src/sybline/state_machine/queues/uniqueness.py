@@ -1,6 +1,6 @@
 """Checks, takes and expires the keys of unique jobs (F-19, F-22). `side_tables.py` frees those of messages."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias
 
 from sybline import limits
@@ -8,6 +8,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.metadata.header_values import hash_unique_key
 from sybline.state_machine.metadata.unique_rules import UniqueRule, read_unique_rule
 from sybline.state_machine.queues.queue import Queue, QueueCounters
+from sybline.state_machine.queues.structures.digest_table import INDEXED, DigestRow
 from sybline.state_machine.queues.structures.unique_keys import own_until, row_flags
 from sybline.state_machine.state import State
 
@@ -30,10 +31,16 @@ def _until(queue: Queue, own: str | None) -> str:
     return queue.options.unique_until if own is None else own
 
 
+def _follows_targets(queue: Queue, rule: UniqueRule) -> bool:
+    """Otherwise each message of a burst would run, because a worker frees the key before the next one is due."""
+    return rule.has_unique_targets and rule.until is None and bool(queue.delays_for)
+
+
 def applies(queue: Queue, rule: UniqueRule) -> bool:
     """Return whether a message is unique in this queue, by its own rule or by the queue's."""
     for_ms = queue.options.unique_for_ms if rule.for_ms is None else rule.for_ms
-    return queue.history is None and bool(for_ms or rule.replaces or _until(queue, rule.until))
+    is_unique = for_ms or rule.replaces or _until(queue, rule.until) or _follows_targets(queue, rule)
+    return queue.history is None and bool(is_unique)
 
 
 def _carries(queue: Queue, rule: UniqueRule) -> bool:
@@ -51,9 +58,20 @@ def split_duplicates(counters: QueueCounters) -> tuple[dict[str, int], int]:
     return refused, refused.pop(DUPLICATE, 0)
 
 
-def is_duplicate(state: State, queue: Queue, digest: bytes) -> bool:
+def find_holders(queue: Queue, rule: UniqueRule) -> Iterator[DigestRow]:
+    """Yield the rows that take a key, newest first. In a holding queue, a rule without a route covers all routes."""
+    if queue.unique is None:
+        return iter(())
+    if queue.delays_for and rule.route_digest:
+        return queue.unique.by_route.find_all(rule.route_digest)
+    return queue.unique.of_messages.find_all(rule.digest)
+
+
+def is_duplicate(state: State, queue: Queue, rule: UniqueRule) -> bool:
     """Return whether a queue drops a publish with this key."""
-    return queue.unique is not None and queue.unique.is_taken(digest, queue.options, state.timer_ms)
+    if queue.delays_for:
+        return any(find_holders(queue, rule))
+    return queue.unique is not None and queue.unique.is_taken(rule.digest, queue.options, state.timer_ms)
 
 
 def count_free_keys(queue: Queue) -> int:
@@ -78,12 +96,15 @@ def take_keys(state: State, queue: Queue, key: int, messages: int, keyed: KeyedM
         if rule.replaces:
             unique.end_windows(rule.digest)
             until = until if _until(queue, until) else "delivery"  # The next replacement must find it.
-        is_taken = bool(_until(queue, until))
+        is_taken = bool(_until(queue, until)) or _follows_targets(queue, rule)
         if is_taken or _carries(queue, rule):
             for each in range(key + place, key + min(messages, place + count)):
                 unique.of_messages.append(each, rule.digest, row_flags(until, is_taken=is_taken))
                 _carry(queue, each, rule)
-        if not rule.is_retry:  # The time counts from the job's first publish.
+                if is_taken and queue.delays_for:
+                    unique.by_route.append(each, rule.route_digest, INDEXED)
+        # The time counts from the job's first publish, or from when a delayed exchange routes it.
+        if not (rule.is_retry or queue.delays_for):
             _open_window(state, queue, rule)
     if queue.unique is not None and queue.options.unique_for_ms:
         state.timers.unique_keys.arm(queue)  # After a step back of the clock, even the oldest key can be due earlier.
@@ -119,7 +140,7 @@ def carried_rule(queue: Queue, key: int) -> UniqueRule | None:
 
 def drops_carried(state: State, target: Queue, rule: UniqueRule | None) -> bool:
     """Return whether a message with this `carried_rule` is a duplicate in its next queue."""
-    return rule is not None and applies(target, rule) and is_duplicate(state, target, rule.digest)
+    return rule is not None and applies(target, rule) and is_duplicate(state, target, rule)
 
 
 def admit_carried(rule: UniqueRule, state: State, target: Queue, key: int) -> None:

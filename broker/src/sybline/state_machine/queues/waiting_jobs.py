@@ -6,6 +6,7 @@ from itertools import islice
 from sybline import limits
 from sybline.state_machine.commands import CancelByKey, FreeKey, RunNow
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import peeking, removal, uniqueness
@@ -18,15 +19,13 @@ from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 from sybline.state_machine.state import State
 
 
-def find_waiting(queue: Queue, digest: bytes) -> list[MessageRange]:
+def find_waiting(queue: Queue, rule: UniqueRule) -> list[MessageRange]:
     """Return the newest messages that take a key and are not leased."""
-    return list(islice(_waiting_holders(queue, digest), limits.KEY_HOLDERS_PER_COMMAND_MAX))
+    return list(islice(_waiting_holders(queue, rule), limits.KEY_HOLDERS_PER_COMMAND_MAX))
 
 
-def _waiting_holders(queue: Queue, digest: bytes) -> Iterator[MessageRange]:
-    if queue.unique is None:
-        return
-    for key, _, _ in queue.unique.of_messages.find_all(digest):
+def _waiting_holders(queue: Queue, rule: UniqueRule) -> Iterator[MessageRange]:
+    for key, _, _ in uniqueness.find_holders(queue, rule):
         if queue.leased.at(key) is None:
             span = next(queue.ranges(key, key + 1))
             span.key, span.count = key, 1
@@ -60,7 +59,7 @@ def decide_cancel_by_key(state: State, meta: Meta, command: CancelByKey) -> Deci
     """Handle CancelByKey. The reply counts the deleted messages."""
     if isinstance(queue := _find_queue(state, command, "unique keys"), Rejected):
         return queue
-    if not (waiting := find_waiting(queue, command.digest)):
+    if not (waiting := find_waiting(queue, UniqueRule(command.digest))):
         return Moved(0)
 
     def change() -> AnyReply:
@@ -76,7 +75,7 @@ def decide_free_key(state: State, meta: Meta, command: FreeKey) -> Decision:
     """Handle FreeKey. The reply counts the messages that took the key, and is at least 1 if it was taken."""
     if isinstance(queue := _find_queue(state, command, "unique keys"), Rejected):
         return queue
-    if not uniqueness.is_duplicate(state, queue, command.digest):
+    if not uniqueness.is_duplicate(state, queue, UniqueRule(command.digest)):
         return Moved(0)
 
     def change() -> AnyReply:

@@ -187,7 +187,7 @@ class FastPathAppender:
         for queue in route.queues:
             if uniqueness.applies(queue, rule) and (
                 uniqueness.count_free_keys(queue) <= len(self._unique_keys)
-                or uniqueness.is_duplicate(self._state, queue, rule.digest)
+                or uniqueness.is_duplicate(self._state, queue, rule)
             ):
                 return False
         return True

@@ -15,12 +15,14 @@ from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_keys
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.queues import uniqueness, waiting_jobs
+from sybline.state_machine.queues import removal, uniqueness, waiting_jobs
 from sybline.state_machine.queues.enqueue import overflow
+from sybline.state_machine.queues.enqueue.delayed_routes import find_delayed_routes
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, count_messages_and_bytes
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue, add_count
+from sybline.state_machine.queues.routing.destinations import Destinations
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
@@ -70,7 +72,7 @@ class _StretchCutter:
                 continue
             unique = [each for each in self._queues if uniqueness.applies(each, rule)]
             drops = self._drops and rule.may_be_dropped and bool(unique)
-            taken = [each for each in unique if drops and uniqueness.is_duplicate(self._state, each, rule.digest)]
+            taken = [each for each in unique if drops and uniqueness.is_duplicate(self._state, each, rule)]
             if self.start < at and (taken or self._must_begin_stretch(rule, unique, keys)):
                 return self._cut(at, keys)
             if not keys:
@@ -85,7 +87,7 @@ class _StretchCutter:
             if taken:
                 return self._cut(at, keys, taken)
             if rule.replaces and self._drops:
-                replaced = {each: waiting_jobs.find_waiting(each, rule.digest) for each in unique}
+                replaced = {each: waiting_jobs.find_waiting(each, rule) for each in unique}
                 return self._cut(at, keys)._replace(replaced=replaced)
         return self._cut(self._part.run.count, keys)
 
@@ -105,17 +107,20 @@ class DuplicateFilter:
     """The unique keys of one publish, and the duplicates that were found among them."""
 
     @classmethod
-    def of(cls, state: State, command: EnqueueFrame, routes: Routes) -> "DuplicateFilter | None":
+    def of(
+        cls, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes
+    ) -> "DuplicateFilter | None":
         """Return the filter, or None unless the publish may have a unique key for a queue that reads it."""
         if not has_unique_keys(command.headers.sets):
             return None
-        found = cls(state, command, routes)
+        found = cls(state, command, destinations, routes)
         return found if any(map(found._is_read_by, routes.values())) else None
 
-    def __init__(self, state: State, command: EnqueueFrame, routes: Routes) -> None:
+    def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
         self._state = state
         self._routes = routes
         self._caller = command.caller
+        self._delayed = find_delayed_routes(state.vhost_of(command.caller), destinations, routes)
         self._rows = HeaderRows(command.headers)
         self._rules = {stored: uniqueness.read_rule(state, stored) for stored in command.headers.sets}
         # One rule of each kind, because thousands differ only in their keys and times.
@@ -128,6 +133,9 @@ class DuplicateFilter:
             queue.options.is_unique or any(uniqueness.reads(queue, rule) for rule in self._kinds) for queue in queues
         )
 
+    def _other_queues(self, number: int) -> tuple[Queue, ...]:
+        return self._delayed[number].other_queues if number in self._delayed else ()
+
     def _count_stretches(self, messages: int, stored: bytes) -> int:
         rule = self._rules[stored]
         if rule is None or rule.may_be_dropped:
@@ -137,10 +145,12 @@ class DuplicateFilter:
     def count_runs(self, parts: Sequence[SameKeyMessages]) -> int:
         """Return about how many runs the queues get if every unique key ends one."""
         first = runs = 0
+        replaces = any(rule.replaces for rule in self._kinds)
         for part in parts:
             queues = self._routes.get(part.run.key_number, ())
             if self._is_read_by(queues):
-                runs += len(queues) * sum(starmap(self._count_stretches, self._rows.header_runs(first, part.run.count)))
+                width = max(len(queues), len(self._other_queues(part.run.key_number)) if replaces else 0)
+                runs += width * sum(starmap(self._count_stretches, self._rows.header_runs(first, part.run.count)))
             first += part.run.count
         return runs
 
@@ -153,7 +163,10 @@ class DuplicateFilter:
 
     def _store_part(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> None:
         cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
-        cutter.read_keys((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
+        rules = ((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
+        if (route := self._delayed.get(part.run.key_number)) is not None:
+            rules = ((count, rule and route.extend(rule)) for count, rule in rules)
+        cutter.read_keys(rules)
         while cutter.start < part.run.count:
             self._store(cutter.cut_next(), queues, writer)
 
@@ -169,11 +182,28 @@ class DuplicateFilter:
                     if queue not in stretch.queues:
                         add_count(queue.counters.refused, uniqueness.DUPLICATE, fits)
                         self._report_duplicates(number, queue, before, fits)
+        if stretch.replaced and number in self._delayed:
+            self._replace_along_route(stretch, writer)
+        else:
+            writer.store(*stretch)
+
+    def _replace_along_route(self, stretch: _Stretch, writer: PublishWriter) -> None:
+        """Also delete the job on the other side of a delayed exchange, if no queue misses its replacement."""
+        number, (_, _, rule) = stretch.part.run.key_number, next(iter(stretch.unique_keys.values()))
+        before = {each: each.read_only_counters.published for each in self._routes[number]}
         writer.store(*stretch)
+        if all(each.read_only_counters.published > count for each, count in before.items()):
+            for queue in self._other_queues(number):
+                waiting = waiting_jobs.find_waiting(queue, rule)
+                waiting_jobs.delete_waiting(self._state, queue, waiting, removal.REPLACED)
+                if queue.unique is not None:
+                    queue.unique.end_windows(rule.digest)
 
     def _check_permission(self, stretch: _Stretch) -> KeyRejected | None:
         """A replacement needs the permission to delete even if nothing waits, so that a missing one shows at once."""
-        for queue in stretch.replaced or ():
+        if not stretch.replaced:
+            return None
+        for queue in (*stretch.replaced, *self._other_queues(stretch.part.run.key_number)):
             if (rejected := authorise(self._state, self._caller, Action.PURGE_QUEUE, (queue.name,))) is not None:
                 return KeyRejected(stretch.part.run.key_number, rejected)
         return None

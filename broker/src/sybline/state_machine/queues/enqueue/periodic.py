@@ -13,6 +13,7 @@ from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Rou
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.routing.destinations import Destinations
 from sybline.state_machine.queues.structures.schedule_table import Schedule
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
@@ -25,11 +26,13 @@ def has_occurrences(state: State, command: EnqueueFrame) -> bool:
     return is_named and state.version >= versions.SCHEDULES and type(command) is not EnqueueMigrated
 
 
-def find_filter(state: State, command: EnqueueFrame, routes: Routes) -> DuplicateFilter | None:
+def find_filter(
+    state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes
+) -> DuplicateFilter | None:
     """Return the filter that a publish needs for its schedules or unique keys, or None."""
     if has_occurrences(state, command):
-        return OccurrenceFilter(state, command, routes)
-    return DuplicateFilter.of(state, command, routes)
+        return OccurrenceFilter(state, command, destinations, routes)
+    return DuplicateFilter.of(state, command, destinations, routes)
 
 
 def _count_outcomes(queue: Queue) -> tuple[int, int]:
@@ -40,8 +43,8 @@ def _count_outcomes(queue: Queue) -> tuple[int, int]:
 class OccurrenceFilter(DuplicateFilter):
     """Drops the occurrences that a queue has had, before their unique keys are read."""
 
-    def __init__(self, state: State, command: EnqueueFrame, routes: Routes) -> None:
-        super().__init__(state, command, routes)
+    def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
+        super().__init__(state, command, destinations, routes)
         self._occurrences = {stored: read_occurrence(stored) for stored in command.headers.sets}
         self._now_ms = state.calendar.wall_ms_at(state.now_ms)
 

@@ -166,7 +166,7 @@ def _decide_routed_frame(
     for part in parts:
         by_key[part.run.key_number].append(part)
     routes, rejections = _route_keys(state, destinations, parts, by_key)
-    duplicates = find_filter(state, command, routes) if command.headers.sets else None
+    duplicates = find_filter(state, command, destinations, routes) if command.headers.sets else None
     if duplicates is None:
         rejections |= _reject_what_does_not_fit(state, routes, by_key)
     elif (rejected := check_run_count(duplicates.count_runs(parts))) is not None:

@@ -49,6 +49,7 @@ class UniqueKeys:
         "_live_from",
         "_next_number",
         "_shift_ms",
+        "by_route",
         "carried",
         "of_messages",
         "own_ends",
@@ -66,6 +67,8 @@ class UniqueKeys:
         # By sort key, the messages that count as a publish to the queue into which they expire (F-22). The value is
         # their own `for_ms` plus one, or 0.
         self.carried = KeyTable(owner, KEYS)
+        # Only in a holding queue: the indexed rows of `of_messages` again, with the digests of key and route (R-14).
+        self.by_route = DigestTable(owner)
         self._next_number = 0
         self._live_from = 0  # The rows of `recent` below this had expired when `unique_for_ms` last changed.
         self._shift_ms = 0  # The steps back of the clock, which the times in `recent` do not follow.
@@ -96,6 +99,8 @@ class UniqueKeys:
         """Free the keys of messages that stay in the queue."""
         for span in spans:
             self.of_messages.remove(span.key, span.end, keeps_rows=True)
+            if self.by_route.indexed:
+                self.by_route.remove(span.key, span.end)
 
     def free_delivered(self, spans: Iterable[MessageRange], queue_until: str) -> None:
         """Free the keys of delivered messages, unless they are taken until the ack."""
@@ -160,6 +165,8 @@ class UniqueKeys:
     @property
     def _rule_tables(self) -> tuple[DigestTable | KeyTable, ...]:
         """The tables that state version 7 does not know, unless they are empty."""
+        if self.by_route:
+            return self.own_windows, self.own_ends, self.carried, self.by_route
         return (self.own_windows, self.own_ends, self.carried) if self.own_windows or self.carried.messages else ()
 
     def add_rules_to_checkpoint(self, capture: Capture) -> tuple[bytes, ...]:
@@ -175,7 +182,7 @@ class UniqueKeys:
         """Fill the empty tables from checkpoint pages."""
         self.of_messages.load_pages(saved.of_messages, reader)
         self.recent.load_pages(saved.recent, reader)
-        tables: tuple[DigestTable | KeyTable, ...] = self.own_windows, self.own_ends, self.carried
+        tables: tuple[DigestTable | KeyTable, ...] = self.own_windows, self.own_ends, self.carried, self.by_route
         for table, pages in zip(tables, rules, strict=False):
             table.load_pages(pages, reader)
         self._next_number, self._live_from, self._shift_ms = saved.next_number, saved.live_from, saved.shift_ms
