@@ -49,6 +49,7 @@ class Message:
     avoids_until_ms: int = 0  # If it is set, the holder has nacked the message (N-6).
     has_slot: bool = False
     takes_key: bool = False
+    targets_until: str = ""  # For a held message, a `unique_until` if all its targets had one.
     leased_ms: int = 0
     deadline_ms: int = 0
     batch_max: int = 0  # The most messages in a response with this one, or 0 for any number (N-5).

@@ -210,6 +210,8 @@ class Model(Messages):
             if any(each[0] == number and not each[2] for each in rejections):
                 continue
             queues, place = self._queues_of(command, number), _place(runs, number, message)
+            targets = self.route(LATER, message.key) if command.destination(number)[0] == LATER else []
+            message.targets_until = min((each.options.unique_until for each in targets), default="")
             takers = [queue for queue in queues if not queue.is_duplicate(message, self.timer_ms)]
             if any(q.is_above_limits() and q.options.limits_exclude_unacked and q.level(message) for q in takers):
                 raise UnspecifiedError("after how many new messages a queue returns to its limits")
@@ -224,6 +226,7 @@ class Model(Messages):
                 rejections.add((number, reason, "", place))
                 continue
             self._store_runs(runs, {queue: [message] for queue in takers}, rejections)
+            _replace_in_targets(message, targets)
             for queue in set(queues).difference(takers):
                 queue.duplicates += 1
                 rejections.add((number, Reason.DUPLICATE, queue.name, place))
@@ -519,6 +522,12 @@ class Model(Messages):
 
 def _ids(ranges: tuple[c.PositionRange, ...]) -> list[int]:
     return [each.position + number for each in ranges for number in range(each.count)]
+
+
+def _replace_in_targets(held: Message, targets: list[Queue]) -> None:
+    if held.rule.replaces:
+        for queue in targets:
+            queue.delete_waiting(held.unique_key, "replaced")
 
 
 def _place(runs: Runs, number: int, message: Message) -> int:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from sybline import limits
 from tests.queue_model.flow import Flow
-from tests.queue_model.message import LEASED, READY, SCHEDULED, Message
+from tests.queue_model.message import HELD, LEASED, READY, SCHEDULED, Message
 from tests.queue_model.schedules import Schedule
 
 
@@ -119,7 +119,8 @@ class Queue(Flow):
         self.published_ms = {key: at_ms for key, at_ms in self.published_ms.items() if at_ms > since_ms}
 
     def until(self, message: Message) -> str:
-        return self.options.unique_until if message.rule.until is None else message.rule.until
+        default = message.targets_until if self.name == HELD else self.options.unique_until
+        return default if message.rule.until is None else message.rule.until
 
     def is_unique(self, message: Message) -> bool:
         for_ms = self.options.unique_for_ms if message.rule.for_ms is None else message.rule.for_ms
@@ -128,8 +129,9 @@ class Queue(Flow):
     def holders(self, key: str) -> list[Message]:
         return [each for each in self.messages if each.takes_key and each.unique_key == key]
 
-    def waiting_with(self, key: str) -> list[Message]:
-        return [each for each in reversed(self.holders(key)) if each.state != LEASED]
+    def waiting_with(self, key: str, routing_key: str | None = None) -> list[Message]:
+        waiting = [each for each in reversed(self.holders(key)) if each.state != LEASED]
+        return [each for each in waiting if self.name != HELD or routing_key in (None, each.key)]
 
     def is_taken(self, key: str, timer_ms: int) -> bool:
         is_timed = key in self.published_ms or self.taken_until_ms.get(key, 0) > timer_ms
@@ -137,6 +139,8 @@ class Queue(Flow):
 
     def is_duplicate(self, message: Message, timer_ms: int) -> bool:
         may_drop = self.is_unique(message) and not (message.rule.is_retry or message.rule.replaces)
+        if self.name == HELD:
+            return may_drop and bool(self.waiting_with(message.unique_key, message.key))
         return may_drop and self.is_taken(message.unique_key, timer_ms)
 
     def fits_instead(self, message: Message) -> bool:
@@ -156,8 +160,8 @@ class Queue(Flow):
         elif message.rule.for_ms is None and self.options.unique_for_ms:
             self.published_ms[message.unique_key] = timer_ms
 
-    def delete_waiting(self, key: str, reason: str) -> None:
-        for message in self.waiting_with(key):
+    def delete_waiting(self, key: str, reason: str, routing_key: str | None = None) -> None:
+        for message in self.waiting_with(key, routing_key):
             self.leave(message)
             self.removed[reason] += 1
         self.end_time(key)
@@ -168,9 +172,9 @@ class Queue(Flow):
         if not message.unique_key:
             return copy
         if rule.replaces:
-            self.delete_waiting(message.unique_key, "replaced")
-            copy.rule = rule if self.until(copy) else rule._replace(until="delivery")
-        if not rule.is_retry:
+            self.delete_waiting(message.unique_key, "replaced", message.key)
+            copy.rule = rule if rule.until or self.options.unique_until else rule._replace(until="delivery")
+        if not rule.is_retry and self.name != HELD:
             self.take_time(message, timer_ms)
         copy.takes_key, copy.is_unchecked = bool(self.until(copy)), carries and not (rule.is_retry or rule.replaces)
         return copy if copy.takes_key or carries else replace(copy, unique_key="")
