@@ -282,7 +282,7 @@ class Messages:
         while movable := [
             each for each in self.queues.values() if each not in self._overflowing and self.can_unpark(each)
         ]:
-            if len(movable) > 1:
+            if len(movable) > 1 or self._overflowing:
                 raise UnspecifiedError("the order in which queues get their turns")
             self.unpark(movable[0])
 
