@@ -8,6 +8,7 @@ import sybline
 from sybline import limits
 from tests.broker.amqp.steps import confirms, counts, drain, pass_time
 from tests.support.python_client import connect
+from tests.support.schedules import occurrence
 from tests.support.tenants import confirming, publish
 
 HELD = "amq.delayed.later"
@@ -188,3 +189,10 @@ async def test_nothing_else_can_use_the_holding_queue(amqp, channel):
             with pytest.raises(sybline.BrokerError, match=r"only holds|cannot"):
                 await attempt
         assert await broker.purge(HELD) == 1
+
+
+async def test_two_routes_do_not_share_a_schedule(amqp, channel):
+    now_ms = amqp.api.clock.wall_ms()
+    for key in ("mail", "sms") * 2:
+        await send(channel, key, headers=occurrence(now_ms, now_ms + 60_000))
+    assert amqp.api.log.machine.queue(HELD).scheduled == 2

@@ -1,12 +1,13 @@
 """Stores each occurrence of a periodic job once, however many schedulers send it (F-25)."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.occurrences import SCHEDULE_NAME, Occurrence, read_occurrence
 from sybline.state_machine.queues import schedules, uniqueness
 from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Routes
@@ -18,6 +19,7 @@ from sybline.state_machine.queues.structures.schedule_table import Schedule
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
+from sybline.util.text import cut_to_bytes
 
 
 def has_occurrences(state: State, command: EnqueueFrame) -> bool:
@@ -67,11 +69,10 @@ class OccurrenceFilter(DuplicateFilter):
     ) -> None:
         number, now_ms = part.run.key_number, self._now_ms
         before = writer.stored.get(number, 0)
-        if not writer.is_rest_rejected(number) and (
-            why := self._check_clock(sent) or self._make_rows_fit(sent, queues)
-        ):
+        names = {each: self._name_in(each, sent.name, number) for each in queues}
+        if not writer.is_rest_rejected(number) and (why := self._check_clock(sent) or self._make_rows_fit(names)):
             writer.rejections[number] = KeyRejected(number, why, before)
-        rows = {each: (schedules.find(each, sent.name) or Schedule()).without_future(now_ms) for each in queues}
+        rows = {each: (schedules.find(each, names[each]) or Schedule()).without_future(now_ms) for each in queues}
         takers = {
             each: _count_outcomes(each) for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused
         }
@@ -82,7 +83,14 @@ class OccurrenceFilter(DuplicateFilter):
             if queue not in takers:
                 self._report_duplicates(number, queue, before, part.run.count)
             if (changed := self._row_after(sent, queue, row, takers.get(queue))) != row:
-                schedules.put(self._state, queue, sent.name, replace(changed, changed_ms=now_ms))
+                schedules.put(self._state, queue, names[queue], replace(changed, changed_ms=now_ms))
+
+    def _name_in(self, queue: Queue, name: str, number: int) -> str:
+        """Return the name of a schedule's row. Routes share a holding queue, and must not share its schedules."""
+        if not queue.delays_for or number not in self._delayed:
+            return name
+        suffix = "@" + digest_of_key(self._delayed[number].scope + name.encode())[:8].hex()
+        return cut_to_bytes(name, limits.SCHEDULE_NAME_BYTES_MAX - len(suffix)) + suffix
 
     def _row_after(self, sent: Occurrence, queue: Queue, row: Schedule, counts: tuple[int, int] | None) -> Schedule:
         """`counts` has the queue's `_count_outcomes` from before the message, if it was offered that."""
@@ -100,8 +108,8 @@ class OccurrenceFilter(DuplicateFilter):
             return None
         return Rejected(Reason.WRONG_CLOCK, sent.name, (now_ms, sent.clock_ms or sent.due_ms))
 
-    def _make_rows_fit(self, sent: Occurrence, queues: Sequence[Queue]) -> Rejected | None:
-        lacking = [each for each in queues if schedules.find(each, sent.name) is None]
+    def _make_rows_fit(self, names: Mapping[Queue, str]) -> Rejected | None:
+        lacking = [each for each, name in names.items() if schedules.find(each, name) is None]
         for queue in lacking:
             schedules.sweep(self._state, queue, self._now_ms)
         return shares.SCHEDULES.check(self._state, self._caller, len(lacking)) if lacking else None
