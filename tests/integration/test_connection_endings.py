@@ -22,7 +22,7 @@ from sybline.client.access import Access
 from sybline.config import load_settings
 from sybline.console.serving import serve
 from sybline.replication.peers import transport
-from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.queue_page import PagedQueue
 from tests.support.churn import ENDINGS, SILENT_ENDINGS, Churn, build_cluster, list_ports
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S, WaitTimedOut, wait_for
@@ -90,7 +90,7 @@ async def retry_if_disconnected(step: Callable[[], Awaitable[None]]) -> None:
 async def end_connections(directory: Path, rounds: Sequence[Sequence[str]], *, has_tls: bool) -> None:
     async with serving_all_listeners(directory, has_tls=has_tls) as churn:
         gc.collect()
-        before = count_objects() + Counter({f"{Queue.__module__}.Queue": 1})  # That of `prepare`.
+        before = count_objects() + Counter({f"{PagedQueue.__module__}.PagedQueue": 1})  # That of `prepare`.
         await retry_if_disconnected(churn.prepare)
         for endings in rounds:
             cases = product(churn.ports, endings, (False, True))
