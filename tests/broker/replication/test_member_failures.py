@@ -19,7 +19,7 @@ from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.state_machine import versions
 from sybline.state_machine.commands import BootstrapAdmin
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.queue_page import PagedQueue
 from sybline.state_machine.replies import Done, Enqueued
 from sybline.storage import threads
 from sybline.storage.errors import CorruptData, DirectoryInUse
@@ -130,10 +130,10 @@ async def test_member_frees_its_state_before_it_loads_that_of_a_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def count_queues() -> int:
-        return sum(type(each) is Queue for each in gc.get_objects()) - len(earlier)
+        return sum(type(each) is PagedQueue for each in gc.get_objects()) - len(earlier)
 
     gc.unfreeze()
-    earlier = [each for each in gc.get_objects() if type(each) is Queue]  # The list keeps those of other tests alive.
+    earlier = [each for each in gc.get_objects() if type(each) is PagedQueue]  # It keeps those of other tests alive.
     async with running(Group(tmp_path, checkpoint=CheckpointThresholds(entries=50))) as group:
         await Root.create(await group.leader())
         await group.equal_states()
