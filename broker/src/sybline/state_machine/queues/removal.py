@@ -45,7 +45,8 @@ def remove(
             deleted_messages.remember(state, queue, (which,))
         messages = which.count
         queue.account_for_removed(which.key, messages, which.size_bytes)
-        side_tables.on_remove(queue, which.key, which.key + messages)
+        if side_tables.read_slots(queue) != side_tables.NO_TABLES:
+            side_tables.on_remove(queue, which.key, which.key + messages)
     counters = queue.counters
     if reason == ACKED:
         counters.settled += messages

@@ -160,14 +160,17 @@ class _Attributes(SideTable[MessageAttributeTables]):
 
 _TABLES: Final[dict[str, SideTable[Any]]] = {"errors": _Errors(), "unique": _UniqueKeys(), "marked": _Attributes()}
 assert tuple(_TABLES) == SIDE_TABLE_SLOTS, "each side table needs its rules"
-_read_slots = attrgetter(*SIDE_TABLE_SLOTS)
-_NONE: Final = (None,) * len(_TABLES)
+# Every lease and ack compares these two first, which spares a plain queue all calls.
+read_slots = attrgetter(*SIDE_TABLE_SLOTS)
+NO_TABLES: Final = (None,) * len(_TABLES)
 
 
 def _tables_of(queue: Queue) -> Iterable[tuple[SideTable[Any], Any]]:
-    tables = _read_slots(queue)
+    tables = read_slots(queue)
     return (
-        () if tables == _NONE else [each for each in zip(_TABLES.values(), tables, strict=True) if each[1] is not None]
+        ()
+        if tables == NO_TABLES
+        else [each for each in zip(_TABLES.values(), tables, strict=True) if each[1] is not None]
     )
 
 

@@ -159,7 +159,8 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _LeasePlan, 
     if queue.throttle is not None and (rate := queue.options.rate) is not None:
         granted = sum([span.count for span in spans[len(plan.renewed) :]])
         queue.throttle = queue.throttle.spend_tokens(rate, granted, state.now_ms)
-    side_tables.on_move(queue, spans[len(plan.renewed) :], LEASED)
+    if side_tables.read_slots(queue) != side_tables.NO_TABLES:
+        side_tables.on_move(queue, spans[len(plan.renewed) :], LEASED)
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
         if queue.source is not None and state.version < versions.WAIT_LISTS:
