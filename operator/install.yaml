@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   podSelector:
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   maxUnavailable: 1
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 ---
 # Source: sybline-operator/templates/crd.yaml
@@ -142,7 +142,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.7.0
+        title: SyblineCluster 0.8.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2414,7 +2414,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.7.0
+        title: SyblineBackup 0.8.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2590,7 +2590,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.7.0
+        title: SyblineQueue 0.8.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3136,7 +3136,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.7.0
+        title: SyblineUser 0.8.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3449,7 +3449,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.7.0
+        title: SyblineVhost 0.8.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3671,7 +3671,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.7.0
+        title: SyblineExchange 0.8.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3887,7 +3887,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.7.0
+        title: SyblineBinding 0.8.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4090,7 +4090,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.7.0
+        title: SyblinePolicy 0.8.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:
@@ -4247,7 +4247,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -4272,7 +4272,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -4292,7 +4292,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4379,7 +4379,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
 subjects:
@@ -4394,7 +4394,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -4414,7 +4414,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
@@ -4430,7 +4430,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4449,7 +4449,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4467,7 +4467,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   replicas: 2
@@ -4485,7 +4485,7 @@ spec:
         app.kubernetes.io/instance: sybline-operator
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.7.0
+        app.kubernetes.io/version: 0.8.0
     spec:
       serviceAccountName: sybline-operator
       # A running reconcile finishes within its own timeouts. Then the Lease is released.
@@ -4515,7 +4515,7 @@ spec:
                     app.kubernetes.io/instance: sybline-operator
       containers:
         - name: operator
-          image: sybline-operator:0.7.0
+          image: sybline-operator:0.8.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -4524,7 +4524,7 @@ spec:
             - --log-level=info
             - --lease=sybline-operator
           env:
-            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.7.0"}
+            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.8.0"}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
@@ -4612,7 +4612,7 @@ spec:
     # template counts, because `kubectl rollout undo` changes nothing else.
     - name: versions
       expression: >-
-        [object, oldObject].map(each, each == null ? '0.7.0'
+        [object, oldObject].map(each, each == null ? '0.8.0'
         : request.kind.kind == 'CustomResourceDefinition'
         ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue('0.0'))
         : request.kind.kind == 'Deployment'

@@ -66,7 +66,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.7.0
+        title: SyblineCluster 0.8.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2333,7 +2333,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.7.0
+        title: SyblineBackup 0.8.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2504,7 +2504,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.7.0
+        title: SyblineQueue 0.8.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3045,7 +3045,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.7.0
+        title: SyblineUser 0.8.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3353,7 +3353,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.7.0
+        title: SyblineVhost 0.8.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3570,7 +3570,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.7.0
+        title: SyblineExchange 0.8.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3781,7 +3781,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.7.0
+        title: SyblineBinding 0.8.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -3979,7 +3979,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.7.0
+        title: SyblinePolicy 0.8.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

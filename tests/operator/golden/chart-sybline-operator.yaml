@@ -5,7 +5,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
 rules:
 - apiGroups:
@@ -235,7 +235,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
   name: syblineclusters-edit
 rules:
@@ -274,7 +274,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
   name: syblineclusters-view
 rules:
@@ -331,7 +331,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -349,7 +349,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
   namespace: sybline-system
 spec:
@@ -369,7 +369,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.7.0
+        app.kubernetes.io/version: 0.8.0
     spec:
       affinity:
         podAntiAffinity:
@@ -390,7 +390,7 @@ spec:
         - --lease=release
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.7.0
+          value: sybline:0.8.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -399,7 +399,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: sybline-operator:0.7.0
+        image: sybline-operator:0.8.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -476,7 +476,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
   namespace: sybline-system
 spec:
@@ -505,7 +505,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
   namespace: sybline-system
 spec:
@@ -522,7 +522,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release-lease
   namespace: sybline-system
 rules:
@@ -549,7 +549,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release-lease
   namespace: sybline-system
 roleRef:
@@ -568,7 +568,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -588,7 +588,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release-scaler
   namespace: sybline-system
 spec:
@@ -609,7 +609,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: release
   namespace: sybline-system
 ---
@@ -664,7 +664,7 @@ spec:
       in docs/operations/upgrade.md
     reason: Forbidden
   variables:
-  - expression: '[object, oldObject].map(each, each == null ? ''0.7.0'' : request.kind.kind == ''CustomResourceDefinition''
+  - expression: '[object, oldObject].map(each, each == null ? ''0.8.0'' : request.kind.kind == ''CustomResourceDefinition''
       ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : request.kind.kind == ''Deployment''
       ? string(each.spec.template.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
     name: versions
