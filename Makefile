@@ -17,7 +17,7 @@ COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --
 
 # The groups of `make help-all`, as patterns of targets. Every other target that has a description is among "More tests".
 HELP_START := run|shop|test|test-all|check|fmt|bench|docs|clean
-HELP_CODE := sync|lock|proto|manifest|pictures|rule-logs
+HELP_CODE := sync|lock|proto|manifest|references|pictures|rule-logs
 HELP_KUBERNETES := e2e[^ ]*
 HELP_RELEASE := image|operator-image|release|release-sign|workflows
 # $(call help_group,title,pattern,option of grep)
@@ -313,6 +313,10 @@ endif
 
 examples: sync  ## the programs of docs/examples: built and run against a member
 	$(BIN)/pytest --durations=3 tests/examples
+
+.PHONY: references
+references: sync  ## write the generated parts of the manual: references, the index of ADRs, redirects
+	$(BIN)/python -m docs.generate.pages
 
 docs: sync  ## build the manual into build/site; a broken link is an error
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict

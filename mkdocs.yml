@@ -4,10 +4,11 @@ site_dir: build/site
 strict: true
 use_directory_urls: false  # so that the site also opens from the file system
 exclude_docs: |
+  generate/
   hooks/
   examples/**/node_modules/
   examples/**/target/
-# Released programs name the last two pages, which only link to their successors.
+# Beside the ADRs, the pages that have moved (docs/generate/redirects.yaml).
 not_in_nav: |
   adr/*
   operations/damaged-log.md
@@ -23,7 +24,6 @@ theme:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 hooks:
-  - docs/hooks/references.py
   - docs/hooks/repository_links.py
 plugins:
   - search

@@ -2,16 +2,16 @@
 
 import re
 from pathlib import Path
-from typing import Final
 
 import pytest
 
-from docs.hooks.permission_table import list_rows
+from docs.generate.markdown import DOCS, list_headings
+from docs.generate.pages import list_stale_pages
+from docs.generate.permission_table import list_rows
+from docs.generate.redirects import read_redirects
 from sybline.state_machine.permissions.actions import OPERATIONS, Action
 from tests.support import releases
 from tests.support.repository import tracked
-
-DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 
 
 def test_every_permission_action_is_documented() -> None:
@@ -30,15 +30,35 @@ def list_anchors(page: Path) -> set[str]:
     """Return the fragments that a link to a page can have, or nothing if the page is missing. "" is its top."""
     if not page.exists():
         return set()
-    text = re.sub(r"^ *```.*?^ *```", "", page.read_text(encoding="utf-8"), flags=re.DOTALL | re.MULTILINE)
-    headings = re.findall(r"^##+ (.*)", text, re.MULTILINE)
-    slugs = (re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings)
-    return {"", *slugs, *re.findall(r'<a id="(.*?)">', text)}
+    text = page.read_text(encoding="utf-8")
+    return {"", *list_headings(text), *re.findall(r'<a id="(.*?)">', text)}
+
+
+def test_generated_parts_of_the_manual_are_current() -> None:
+    assert [str(page) for page in list_stale_pages()] == [], "run `make references`, and commit these pages"
+
+
+def test_no_redirect_hides_a_section() -> None:
+    for page, targets in read_redirects().items():
+        assert targets.keys() & list_headings(page.read_text(encoding="utf-8")).keys() == set(), page
+
+
+def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
+    texts = {page: page.read_text(encoding="utf-8") for page in tracked("*.md")}
+    sections = {page: {"", *list_headings(text)} for page, text in texts.items()}
+    sections |= {page: set() for page, targets in read_redirects().items() if "" in targets}
+    broken = [
+        (str(page), name, anchor)
+        for page, text in texts.items()
+        for name, anchor in re.findall(r"\]\((?=[^)])([\w./-]+\.md)?(?:#([\w-]+))?\)", text)
+        if anchor not in sections.get((page.parent / name).resolve() if name else page, ())
+    ]
+    assert broken == []
 
 
 @pytest.mark.slow
 def test_links_into_the_manual_of_the_last_release_still_work() -> None:
-    """Installed programs and alerts have such links. A moved section leaves `<a id>` and a link in its old page."""
+    """Installed programs and alerts have such links. A moved section needs a line in docs/generate/redirects.yaml."""
     released = releases.installed(releases.LATEST).source / "docs"
     pages = [page.relative_to(released) for page in released.rglob("*.md")]
     lost = [

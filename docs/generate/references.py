@@ -1,18 +1,17 @@
-"""An MkDocs hook that generates the references from the source: it replaces `<!-- generated: NAME -->` in a page."""
+"""The parts of the manual that come from the source, by the name in their markers."""
 
-import argparse
 import ast
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
-from pathlib import Path
 from typing import Any, Final
 
 import yaml
-from permission_table import list_rows
 
+from docs.generate.commands import describe_commands
+from docs.generate.markdown import DOCS, format_table, read_title
+from docs.generate.permission_table import list_rows
 from sybline import limits
-from sybline.cli.main import build_parser
 from sybline.config.keys import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
 from sybline.state_machine.accounts.roles import built_in_roles
@@ -21,8 +20,7 @@ from sybline_operator.metrics import Metrics
 from sybline_operator.names import KIND
 from sybline_operator.resource.definitions import build_crds
 
-ROOT: Final = Path(__file__).resolve().parents[2]
-_MARKER: Final = re.compile(r"<!-- generated: ([\w-]+) -->")
+ROOT: Final = DOCS.parent
 _LIMITS: Final = (
     ("Message body, by default (`limits.body_bytes_max`)", "BODY_BYTES_DEFAULT"),
     ("Message body, at the highest setting", "BODY_BYTES_MAX"),
@@ -89,34 +87,10 @@ _LIMITS: Final = (
 )
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
-    """Fill in the references of a page."""
-    return _MARKER.sub(lambda marker: "\n\n".join(REFERENCES[marker[1]]()), markdown)
-
-
-def _table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    def cell(value: object) -> str:
-        parts = " ".join(str(value).split()).split("`")
-        parts[::2] = [re.sub(r"([|\[])", r"\\\1", part).replace("<", "&lt;") for part in parts[::2]]  # outside code
-        return "`".join(parts)
-
-    return "\n".join(f"| {' | '.join(map(cell, row))} |" for row in (head, ["---"] * len(head), *rows))
-
-
-def _commands(parser: argparse.ArgumentParser | None = None) -> Iterator[str]:
-    parser = parser or build_parser()
-    yield f"{'#' * max(2, len(parser.prog.split()))} {parser.prog}"
-    yield f"```text\n{parser.format_help()}```"
-    for action in parser._actions:  # argparse has no public way to list subcommands
-        if isinstance(action, argparse._SubParsersAction):
-            for command in dict.fromkeys(action.choices.values()):
-                yield from _commands(command)
-
-
 def _settings() -> Iterator[str]:
     for section, keys in groupby(KEYS.values(), lambda key: key.path.rpartition(".")[0]):
         yield f"## {section or 'Top level'}"
-        yield _table(
+        yield format_table(
             ("key", "default", "allowed", "live", "meaning"),
             (
                 (
@@ -142,9 +116,9 @@ def _metrics() -> Iterator[str]:
     ]
     head = ("metric", "type", "meaning")
     yield "## Members"
-    yield _table(head, ((f"`{name}`", kind, text) for name, kind, text in sorted(families)))
+    yield format_table(head, ((f"`{name}`", kind, text) for name, kind, text in sorted(families)))
     yield "## Operator"
-    yield _table(
+    yield format_table(
         head,
         (
             (f"`{each.name}{'_total' if each.type == 'counter' else ''}`", each.type, each.documentation)
@@ -155,7 +129,7 @@ def _metrics() -> Iterator[str]:
     yield "## Alerts"
     groups = _read_yaml("charts/sybline-operator/files/alerts.yaml")["groups"]
     rules = (rule for group in groups for rule in group["rules"])
-    yield _table(
+    yield format_table(
         ("alert", "severity", "summary"),
         (
             (f"`{rule['alert']}`", rule["labels"]["severity"], re.sub("{{.*?}}", "…", rule["annotations"]["summary"]))
@@ -169,7 +143,7 @@ def _queue_options() -> Iterator[str]:
         (f"`{each.name}`", f"`{each.flags[0]}`", each.help, _range_of(each), _default_of(each), _notes_on(each))
         for each in FIELDS
     )
-    yield _table(("option", "flag", "meaning", "range", "default", "notes"), rows)
+    yield format_table(("option", "flag", "meaning", "range", "default", "notes"), rows)
 
 
 def _range_of(option: QueueField) -> str:
@@ -195,7 +169,7 @@ def _notes_on(option: QueueField) -> str:
 
 
 def _limits() -> Iterator[str]:
-    yield _table(("what", "limit"), ((what, _with_unit(name, getattr(limits, name))) for what, name in _LIMITS))
+    yield format_table(("what", "limit"), ((what, _with_unit(name, getattr(limits, name))) for what, name in _LIMITS))
 
 
 def _with_unit(name: str, value: int) -> str:
@@ -213,7 +187,7 @@ def _crd() -> Iterator[str]:
     for part in ("spec", "status"):
         yield f"## {part}"
         schema = version["schema"]["openAPIV3Schema"]["properties"][part]
-        yield _table(("field", "type", "default", "meaning"), _fields(schema, ""))
+        yield format_table(("field", "type", "default", "meaning"), _fields(schema, ""))
 
 
 def _resources() -> Iterator[str]:
@@ -221,7 +195,7 @@ def _resources() -> Iterator[str]:
         for part in ("spec", "status"):
             yield f"## {crd['names']['kind']} {part}"
             schema = crd["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part]
-            yield _table(("field", "type", "default", "meaning"), _fields(schema, ""))
+            yield format_table(("field", "type", "default", "meaning"), _fields(schema, ""))
 
 
 def _fields(schema: dict[str, Any], prefix: str) -> Iterator[tuple[str, ...]]:
@@ -248,11 +222,16 @@ def _actions() -> Iterator[str]:
         (operation, f"`{action}`", scopes[action], ", ".join(role for role, each in allowed if each == action))
         for action, operation in actions.OPERATIONS.items()
     )
-    yield _table(("operation", "action", "applies to", "built-in roles"), rows)
+    yield format_table(("operation", "action", "applies to", "built-in roles"), rows)
 
 
 def _permissions() -> Iterator[str]:
-    yield _table(("Operation", "Actions of a role", "Or expressions", "Or tag"), list_rows())
+    yield format_table(("Operation", "Actions of a role", "Or expressions", "Or tag"), list_rows())
+
+
+def _decisions() -> Iterator[str]:
+    records = (path for path in sorted((DOCS / "adr").glob("*.md")) if not path.name.startswith("0000"))
+    yield "\n".join(f"- [{path.name[:4]}]({path.name}): {read_title(path).partition(': ')[2]}" for path in records)
 
 
 def _read_yaml(path: str) -> Any:
@@ -262,11 +241,12 @@ def _read_yaml(path: str) -> Any:
 REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "actions": _actions,
     "permissions": _permissions,
-    "commands": _commands,
+    "commands": describe_commands,
     "settings": _settings,
     "metrics": _metrics,
     "limits": _limits,
     "queue-options": _queue_options,
     "crd": _crd,
     "resources": _resources,
+    "decisions": _decisions,
 }

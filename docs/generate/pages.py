@@ -1,0 +1,41 @@
+"""Writes the generated parts of the manual: `make references`. They are committed, so the repository shows them.
+
+Such a part stands between `<!-- generated: NAME -->` and `<!-- end of generated -->`. The rest of a page is kept.
+"""
+
+import re
+from pathlib import Path
+from typing import Final
+
+from docs.generate.markdown import DOCS
+from docs.generate.redirects import format_redirects, read_redirects
+from docs.generate.references import REFERENCES
+
+_PART: Final = re.compile(r"<!-- generated: ([\w-]+) -->\n.*?<!-- end of generated -->\n", re.DOTALL)
+_REDIRECTS: Final = re.compile(r"\n<!-- generated: redirects -->\n.*?<!-- end of generated -->\n", re.DOTALL)
+
+
+def list_stale_pages() -> dict[Path, str]:
+    """Return the pages whose generated parts are not current, each with the text that it must have."""
+    redirects = read_redirects()
+    stale = {}
+    for page in sorted({*DOCS.glob("*.md"), *DOCS.glob("*/*.md"), *redirects}):
+        present = page.read_text(encoding="utf-8") if page.exists() else ""
+        if (wanted := _generate(page, present, redirects.get(page, {}))) != present:
+            stale[page] = wanted
+    return stale
+
+
+def _generate(page: Path, present: str, targets: dict[str, str]) -> str:
+    text = "# This page has moved\n" if "" in targets else _REDIRECTS.sub("", present)
+    text = _PART.sub(lambda part: _mark(part[1], "\n\n".join(REFERENCES[part[1]]())), text)
+    return f"{text}\n{_mark('redirects', format_redirects(page, targets))}" if targets else text
+
+
+def _mark(name: str, text: str) -> str:
+    return f"<!-- generated: {name} -->\n\n{text}\n\n<!-- end of generated -->\n"
+
+
+if __name__ == "__main__":
+    for path, wanted_text in list_stale_pages().items():
+        path.write_text(wanted_text, encoding="utf-8")

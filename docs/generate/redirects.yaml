@@ -1,0 +1,76 @@
+# Sections and pages of earlier releases that have moved. Installed programs, alerts and bookmarks link to them.
+# Under each page are its former anchors, with their targets below docs/. "" means that the whole page has moved.
+# Run `make references` after a change.
+
+administration.md:
+  entries: reference/definitions.md#entries
+  file-format: reference/definitions.md#file-format
+celery.md:
+  differences-from-rabbitmq: reference/celery.md#differences-from-rabbitmq
+  sending-tasks: reference/celery.md#sending-tasks
+  delivery-guarantees: reference/celery.md#delivery-guarantees
+  countdown-and-eta: reference/celery.md#countdown-and-eta
+  priorities: reference/celery.md#priorities
+  expiry: reference/celery.md#expiry
+  topic-exchanges: reference/celery.md#topic-exchanges
+  temporary-queues: reference/celery.md#temporary-queues
+clients.md:
+  publish-options-in-the-streaming-rpc: reference/api.md#publish-options-in-the-streaming-rpc
+clients/migration.md:
+  addresses: reference/original.md#addresses
+  certificates: reference/original.md#certificates
+  differences: reference/original.md#differences
+comparison.md:
+  comparison-with-rabbitmq-and-jetstream: comparison.md#message-brokers
+configuration.md:
+  variables-of-the-original-sybline: aliases.md#variables-of-the-original-sybline
+login.md:
+  login-rate: performance.md#login-rate
+  rules: reference/login.md#validation-of-tokens
+operations/backup.md:
+  write-once-buckets: reference/backups.md#write-once-buckets
+  layout-of-the-store: reference/backups.md#layout-of-the-store
+operations/damaged-data.md:
+  how-damage-is-found: reference/storage.md#how-damage-is-found
+  during-a-repair: operations/damaged-data.md#a-repair-does-not-finish
+operations/damaged-log.md:
+  "": operations/damaged-data.md
+  what-a-member-waits-for: operations/damaged-data.md#a-member-is-recovering
+  if-no-good-copy-is-left: operations/damaged-data.md#no-good-copy-is-left
+  mirrors: reference/storage.md#mirrors
+  the-last-write: reference/storage.md#the-last-write
+operations/state-checks.md:
+  "": operations/damaged-data.md
+  a-member-differs-from-the-majority: operations/damaged-data.md#a-member-differs-from-the-majority
+  no-majority-decides: operations/damaged-data.md#no-majority-decides
+  evidence: reference/storage.md#evidence
+  where-damage-and-repairs-show: operations/damaged-data.md
+permissions.md:
+  what-each-operation-needs: reference/permissions.md#what-each-operation-needs
+  actions: reference/permissions.md#actions
+queues.md:
+  which-value-applies: reference/queues.md#which-value-applies
+  durations-and-names: reference/queues.md#durations-and-names
+  types-and-arguments: reference/queues.md#types-and-arguments
+rabbitmq-import.md:
+  repairing-queues-of-an-earlier-import: operations/earlier-releases.md#repairing-queues-of-an-earlier-import
+  importing-over-http: reference/definitions.md#importing-over-http
+  exporting: reference/definitions.md#exporting
+rest.md:
+  short-routes: reference/api.md#short-routes
+  methods: reference/api.md#methods
+  queues: reference/api.md#queues
+  exchanges: reference/api.md#exchanges
+  vhosts: reference/api.md#vhosts
+  accounts: reference/api.md#accounts
+  admin: reference/api.md#admin
+  messaging: reference/api.md#messaging
+  messages: reference/api.md#messages
+  reference: reference/api.md
+routing.md:
+  cc-and-bcc: reference/routing.md#cc-and-bcc
+  limits: reference/routing.md#limits
+streams.md:
+  size: performance.md#size
+  speed: performance.md#speed
+  size-and-speed: performance.md#streams
