@@ -76,6 +76,7 @@ nav:
       - ttl.md
       - delayed-messages.md
       - periodic-jobs.md
+      - job-figures.md
       - overflow.md
       - priorities.md
       - ordering.md

@@ -30,6 +30,33 @@ def _slowest(histogram: str, labels: str, by: str = "") -> str:
     return f"histogram_quantile(0.99, sum by (le{by}) (rate({histogram}_bucket{{{labels}}}{_STEP})))"
 
 
+def _job_rate(metric: str, labels: str = "") -> str:
+    return f"sum by (job_name) (rate({metric}{{{_QUEUE}{labels}}}{_STEP}))"
+
+
+def _job_p95(histogram: str) -> str:
+    return f"histogram_quantile(0.95, sum by (le, job_name) (rate({histogram}_bucket{{{_QUEUE}}}{_STEP})))"
+
+
+# Unlike a queue's other values, these are sums: each member counts only the jobs that it has delivered.
+_JOB_PANELS: Final = (
+    (
+        "Failed jobs",
+        "Jobs per second that were rejected, or have failed their last attempt.",
+        _job_rate("sybline_job_runs_total", ', outcome="failed"'),
+        "cps",
+    ),
+    (
+        "Retried jobs",
+        "Runs per second that were requeued, or that the framework has published again.",
+        _job_rate("sybline_job_runs_total", ', outcome="requeued"')
+        + f" + {_job_rate('sybline_job_retries_published_total')}",
+        "cps",
+    ),
+    ("Wait of jobs", "95th percentile, from being due to the delivery.", _job_p95("sybline_job_wait_seconds"), "s"),
+    ("Run time of jobs", "95th percentile, from the delivery to the ack.", _job_p95("sybline_job_run_seconds"), "s"),
+)
+
 OVERVIEW: Final = (
     tile(
         "Availability",
@@ -191,6 +218,17 @@ QUEUE: Final = (
         answers="Bytes of all bodies in the queue, which every member has on its disk.",
         queries={"bodies": f"max(sybline_queue_bytes{{{_QUEUE}}})"},
         unit="bytes",
+    ),
+    *(
+        Panel(
+            title=title,
+            answers=f"{answers} It needs the queue option job_figures.",
+            queries={"{{job_name}}": f"topk(10, {query})"},
+            unit=unit,
+            width=6,
+            if_empty="no job figures",
+        )
+        for title, answers, query, unit in _JOB_PANELS
     ),
 )
 

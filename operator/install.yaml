@@ -2838,6 +2838,11 @@ spec:
                 type: string
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
+              jobFigures:
+                description: Counts outcomes, wait and run time for each job name. With auto, the default, Celery's setup
+                  turns that on.
+                type: string
+                enum: [always, never, auto]
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean

@@ -22,7 +22,9 @@ from sybline.state_machine.queues.structures.schedule_table import Schedule
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.reads.statistics import GroupStats
 from sybline.state_machine.reads.vhost import VhostReads
+from sybline.state_machine.vhosts.names import queue_key
 from sybline.telemetry.amqp_metrics import AmqpCounts
+from sybline.telemetry.job_counts import JobCounts
 from sybline.telemetry.metrics import Metrics
 from tests.support.monitored import Machine, Member, queue
 from tests.support.operator_specs import operator_metrics
@@ -74,6 +76,7 @@ def member_page() -> str:
     metrics.watch_token_issuers(lambda: {"kubernetes": True})
     metrics.watch_amqp(lambda: AmqpCounts(connections=1, channels=1, unroutable=1, errors={404: 1}))
     metrics.watch_consumer_timeouts(lambda: defaultdict(lambda: 1))
+    metrics.watch_jobs(lambda: [(queue_key(1, "q"), "invoice", JobCounts())])
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
     overdue = {"q": {"nightly": Schedule(next_ms=1)}}
     with patch.multiple(VhostReads, name="shop", schedules=lambda _: overdue, wall_ms_at=lambda *_: 10**6):

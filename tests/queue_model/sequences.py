@@ -46,6 +46,7 @@ FLOW_VALUES = {  # The first is the default.
     "group_rate_burst": (0, 1, 3),
     "unique_until": ("", "delivery", "ack"),
     "unique_for_ms": (0, 0, 500, 4_000),
+    "job_figures": ("", "always"),  # It must change nothing.
 }
 # Queues without features in state version 1, and in the newest; all features but flow control and unique jobs; one
 # busy queue with these two; everything.

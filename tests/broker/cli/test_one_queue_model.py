@@ -62,13 +62,14 @@ POLICY: dict[str, Any] = {
     "group_rate_limit": 30,
     "group_rate_period_ms": 3_600_000,
     "group_rate_burst": 4,
+    "job_figures": "always",
 }
 POLICY_FLAGS = (
     "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "
     "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
     "--single-active-consumer --expires 1d --limits-exclude-unacked --drop-unroutable-dead-letters "
     "--paused --rate-limit 100/m --rate-burst 7 --max-unacked 20 --group-max-unacked 5 --consumer-timeout 3d "
-    "--unique-until delivery --unique-for 50s --group-rate-limit 30/h --group-rate-burst 4"
+    "--unique-until delivery --unique-for 50s --group-rate-limit 30/h --group-rate-burst 4 --job-figures always"
 )
 
 

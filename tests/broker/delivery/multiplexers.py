@@ -6,6 +6,7 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.service.job_reader import FrameworkJobReader
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, BootstrapAdmin, Caller, DeclareQueue, OpenSession, RaiseVersion
 from tests.support.manual_clock import ManualClock
@@ -38,7 +39,9 @@ class Scene:
         log.apply(OpenSession("root", epoch, token_named("root"), self.root.consumer, FOR_EVER_MS))
         for queue in "qr":
             log.apply(DeclareQueue(self.root, queue, queue, 100_000, 0, False))
-        self.multiplexers = [Multiplexer(log, lambda: log.machine, self.clock) for _ in range(members)]
+        self.multiplexers = [
+            Multiplexer(log, lambda: log.machine, self.clock, FrameworkJobReader()) for _ in range(members)
+        ]
         self.consumers = [Consumers(each, log, lambda: log.machine, self.clock) for each in self.multiplexers]
 
     def publish(self, queue: str = "q", body: bytes = b"x", deadline_s: float = 30.0) -> "asyncio.Future[Outcome]":

@@ -53,6 +53,7 @@ VALID: dict[str, Json] = {
         "groupRateLimit": "100",
         "groupRatePeriod": "1m",
         "groupRateBurst": 2,
+        "jobFigures": "always",
         "uniqueFor": "1m",
         "ratePeriod": "1m",
         "type": "classic",

@@ -161,6 +161,7 @@ class ChannelConsumers:
         sent = 0
         for rows in read:
             client.wire.write(frames := encode_messages(client, self._channel, self.tags, owner, rows))
+            owner.consumer.on_sent(rows)
             owner.header_bytes = (len(frames) - rows.body_bytes) // (rows.messages or 1)
             sent += rows.messages
         owner.consumer.update_credit_after_send(0, sum([each.count for each in deliveries]) - sent)

@@ -161,7 +161,7 @@ class Fetcher:
             if isinstance(deliveries, Rejected):
                 raise rejection_error(deliveries)
             rows = self._bodies.read_now(call.caller.queue_key(queue), deliveries)
-            response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
+            response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._send(call, rows)
             if len(response) > limits.MESSAGE_BYTES_MAX:
                 response, left_out = await self._shrink_response_to_limit(call, queue, deliveries, response)
                 fetch.requeue(left_out if requeues else ())
@@ -197,7 +197,11 @@ class Fetcher:
         self, call: Call, queue: str, deliveries: Sequence[Delivery], memory: MemoryRequest | None
     ) -> bytes:
         read = self._bodies.read(call.caller.queue_key(queue), deliveries, memory, within_s=call.remaining_s())
-        return b"".join([self._encode(rows) async for rows in read])
+        return b"".join([self._send(call, rows) async for rows in read])
+
+    def _send(self, call: Call, rows: Rows) -> bytes:
+        self._multiplexer.jobs.on_sent(call.caller.queue_key(rows.queue), call.caller.consumer, rows)
+        return self._encode(rows)
 
     async def _shrink_response_to_limit(
         self, call: Call, queue: str, deliveries: Sequence[Delivery], response: bytes

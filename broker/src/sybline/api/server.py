@@ -109,6 +109,7 @@ class ApiServer:
             supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),
             supervise(services.streams.limit_streams_on_low_disk(), name="disk guard of streams", die=self._die),
             supervise(services.activity.keep_reporting(), name="activity reports", die=self._die),
+            supervise(services.job_figures.keep_reporting(), name="job figures", die=self._die),
             supervise(
                 supply_routing_keys(self.api_context.log, self.api_context.machine),
                 name="dead-letter keys",

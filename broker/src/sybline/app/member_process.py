@@ -335,6 +335,7 @@ class MemberProcess:
         self._metrics.watch_member(self._member)
         self._metrics.watch_resumed_consumers(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumer_timeouts(self._api.services.gate.consumers.count_near_timeout)
+        self._metrics.watch_jobs(self._api.services.gate.multiplexer.jobs.list_jobs)
         self._metrics.watch_consumers(self._api.services.directory.count_local_push_consumers)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)

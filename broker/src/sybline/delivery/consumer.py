@@ -17,6 +17,7 @@ from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.cutting import split_by_messages
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
 from sybline.state_machine.commands import (
@@ -237,6 +238,10 @@ class Consumer:
         self.schedule_if_ready()
         return deliveries
 
+    def on_sent(self, rows: Rows) -> None:
+        """Note messages that the adapter is about to send, for the job figures."""
+        self._multiplexer.jobs.on_sent(self.key, self.holder.consumer, rows)
+
     def update_credit_after_send(self, body_bytes: int, missing: int) -> None:
         """Update the credit after a delivery. `missing` counts leased messages that were deleted before being sent."""
         self._is_sending = False
@@ -442,6 +447,7 @@ class Consumer:
             self._shared.remove(self)
         self._submit_settlement()
         if self._has_session or self._has_asked:
+            self._multiplexer.jobs.on_close(self.key, self.holder.consumer, is_broken=is_broken)
             self._multiplexer.submit(CloseSession(self.holder, is_broken), on_closed, weight=self.unacked)
         else:
             on_closed(Done(changed=False))

@@ -122,6 +122,7 @@ class Consumers:
                 return reply
             assert isinstance(reply, Leased), reply
             consumer.adopt_leases(reply.deliveries, held)
+            self._multiplexer.jobs.on_resume(consumer.key, former, consumer.holder.consumer)
             undo.pop_all()
         return None
 

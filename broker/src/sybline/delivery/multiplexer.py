@@ -14,6 +14,7 @@ from sybline.clock import Clock
 from sybline.delivery.alarm_windows import AlarmWindows
 from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward_outcome
 from sybline.delivery.exchange_traffic import ExchangeTraffic
+from sybline.delivery.job_counter import JobCounter, JobReader
 from sybline.delivery.scheduler import LeaseScheduler, ready_counts_by_destination
 from sybline.errors import SyblineError
 from sybline.replication.interface import AddProposal, ReplicatedLog
@@ -61,7 +62,12 @@ class Multiplexer:
     """Batches the commands of this member's clients. It is the `CommandSource` of the log."""
 
     def __init__(
-        self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock, room: MemoryRoom | None = None
+        self,
+        log: ReplicatedLog,
+        machine: Callable[[], StateMachine],
+        clock: Clock,
+        reader: JobReader,
+        room: MemoryRoom | None = None,
     ) -> None:
         self._log = log
         self._machine = machine
@@ -72,8 +78,9 @@ class Multiplexer:
         self.windows = AlarmWindows(log, machine, self.room)
         self.scheduler = LeaseScheduler(machine, log.now_ms, self.request_flush, self.submit, self.windows)
         self.traffic = ExchangeTraffic()
-        # The queues and the cost of a run, by virtual host and destination, since the flush.
-        self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int]] = {}
+        self.jobs = JobCounter(log, machine, clock, reader)
+        # The queues, a run's cost, and whether any has job figures, by virtual host and destination, since the flush.
+        self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int, bool]] = {}
         self._deferred: list[Callable[[], None]] = []
         self._replies: list[object] = []  # In log order, which may differ from the order of proposal (O-5).
         self._linger: asyncio.TimerHandle | None = None
@@ -97,7 +104,7 @@ class Multiplexer:
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
-        steps, vhost = 0, command.caller.vhost
+        steps, vhost, is_counted = 0, command.caller.vhost, False
         runs: Sequence[tuple[_Destination, int]] = ready_counts_by_destination(command)
         if isinstance(command, EnqueueFrame):
             if type(command) in UNBATCHED_PUBLISHES:
@@ -128,11 +135,14 @@ class Multiplexer:
                     steps += routes.routing_cost(*destination)
                 queues = routes.queues_of(*destination) or ()
                 cost = routes.enqueue_cost_per_run(*destination, is_marked=False) if len(queues) > 1 else len(queues)
-                route = self._routes[vhost, destination] = queues, cost
-            queues, cost = route
+                route = self._routes[vhost, destination] = queues, cost, any(map(machine.counted_queue, queues))
+            queues, cost, has_figures = route
+            is_counted |= has_figures
             weight += cost
             if messages:
                 self.scheduler.adjust_expected_messages(queues, messages)
+        if is_counted:
+            on_outcome = self.jobs.watch_publish(command, on_outcome)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
 
@@ -159,6 +169,8 @@ class Multiplexer:
             weight += command.amount
         elif isinstance(command, _NAMES_MESSAGES):
             weight += len(command.ranges)
+            if self.jobs.running and not isinstance(command, FreeUniqueKeys):
+                on_outcome = self.jobs.watch_settlement(command, on_outcome)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
         self._submitted += 1
         if self._submitted == _BUSY_COMMANDS:

@@ -22,6 +22,7 @@ from sybline.queue_options.rates import RATE_OPTIONS
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
 UniqueUntil: TypeAlias = Literal["delivery", "ack", "none", ""]
+JobFiguresMode: TypeAlias = Literal["always", "never", "auto", ""]
 
 
 def _option(definition: QueueField) -> Any:
@@ -354,6 +355,16 @@ class QueueOptions:
             description="most deliveries of one group at once, after it has not used its rate limit for a while",
         )
     )
+    job_figures: JobFiguresMode | None = _option(  # noqa: RUF009 - it returns a `field`
+        OneOf(
+            since=8,
+            choices=("always", "never", "auto"),
+            off="auto",
+            default="",
+            label="Job figures",
+            description="count outcomes, wait and run time for each job name; auto does so with the job defaults",
+        )
+    )
 
     def __repr__(self) -> str:
         return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
@@ -553,6 +564,7 @@ class QueueKeywords(TypedDict, total=False):
     group_rate_limit: int | str | None
     group_rate_period_ms: int | timedelta | str | None
     group_rate_burst: int | None
+    job_figures: JobFiguresMode | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(

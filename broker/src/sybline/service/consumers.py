@@ -152,7 +152,7 @@ class ConsumerDirectory:
         """Return this member's consumers, after dropping idle polling consumers that have no unacked messages."""
         machine, idle_s = self._machine(), self._clock.monotonic_s() - POLLER_IDLE_S
         for key in [key for key, each in self._pollers.items() if each.polled_s < idle_s]:
-            if not machine.has_unacked(*key):
+            if not machine.count_leased(*key):
                 del self._pollers[key]
                 self._unreported.discard(key)
         return {key: self._refresh_consumer_info(key) for key in (*self._pollers, *self._streams)}

@@ -18,6 +18,7 @@ from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
 from sybline.service.growth import fit_to_memory
 from sybline.service.identity_logins import JwtAndCertificateLogins
+from sybline.service.job_reader import FrameworkJobReader
 from sybline.service.password_callers import PasswordAuthenticator
 from sybline.service.port_shares import VhostCallLimiter
 from sybline.state_machine.commands import AnyCommand, Caller, ChangeBatch, Enqueue
@@ -48,7 +49,9 @@ class Gate:
         self._api_context = api_context
         self._log = api_context.log
         self._machine = api_context.machine
-        self.multiplexer = Multiplexer(api_context.log, api_context.machine, api_context.clock, api_context.room)
+        self.multiplexer = Multiplexer(
+            self._log, self._machine, api_context.clock, FrameworkJobReader(), api_context.room
+        )
         self.publisher = MemberPublisher(
             self.multiplexer, api_context.log, api_context.machine, api_context.in_flight, api_context.clock
         )

@@ -21,26 +21,30 @@ _GROUP_SUMMARY: Final = re.compile(r"\(\d+ sub-exceptions?\)$", re.MULTILINE)
 
 
 class Framework(NamedTuple):
-    """Where a framework keeps the name, the id and the error of a job."""
+    """Where a framework keeps the name, the id and the error of a job, and how often it has retried the job."""
 
     name: str
     id: str
     error: str
+    retries: str = ""
 
 
 # The first framework whose name a message has applies, and otherwise the last. Spring's recoverer sets the header for
 # the error, and programs on other frameworks can do the same.
 FRAMEWORKS: Final = {
-    "Celery": Framework("task", "id", "x-exception-message"),
-    "taskiq": Framework("task_name", "task_id", "x-exception-message"),
-    "dramatiq": Framework("body:actor_name", "body:message_id", "body:traceback"),
+    "Celery": Framework("task", "id", "x-exception-message", "retries"),
+    "taskiq": Framework("task_name", "task_id", "x-exception-message", "_retries"),
+    "dramatiq": Framework("body:actor_name", "body:message_id", "body:traceback", "body:retries"),
     "Spring": Framework("__TypeId__", "message-id", "x-exception-message"),
     "AMQP": Framework("type", "message-id", "x-exception-message"),
 }
+_PLAIN: Final = (FRAMEWORKS["AMQP"],)  # Trying the others takes most of the time for a message that has no name.
+_NAMING_HEADERS: Final = re.compile(b"|".join(each.name.encode() for each in FRAMEWORKS.values() if each not in _PLAIN))
 
 
 class _Options(msgspec.Struct):
     traceback: Any = None
+    retries: Any = None
 
 
 class _JsonBody(msgspec.Struct):
@@ -126,12 +130,13 @@ class MessageContent:
             return "" if text == "null" else text  # Spring sets null for an exception without a message.
         body, field = self._parse_body(), place.removeprefix(_BODY)
         value = getattr(body.options if field in _Options.__struct_fields__ else body, field, None)
-        return value if isinstance(value, str) else ""
+        return str(value) if type(value) in (str, int) else ""
 
     def _find_framework(self) -> tuple[Framework, str]:
         """Return the message's framework, and the name of the job."""
         if self._framework is None:
-            for framework in FRAMEWORKS.values():
+            is_plain = self.body[:1] != b"{" and not _NAMING_HEADERS.search(self.stored_headers)
+            for framework in _PLAIN if is_plain else FRAMEWORKS.values():
                 self._framework = framework, self._read(framework.name)
                 if self._framework[1]:
                     break
@@ -145,6 +150,11 @@ class MessageContent:
     def job_id(self) -> str:
         """Return the id of the job, or "" if it has none."""
         return cut_to_bytes(self._read(self._find_framework()[0].id), limits.COUNTED_VALUE_BYTES_MAX)
+
+    def is_retry(self) -> bool:
+        """Return whether its framework has published this message to retry a job."""
+        place = self._find_framework()[0].retries
+        return bool(place) and self._read(place) not in ("", "0")
 
     def error(self) -> str:
         """Return the error that the framework has recorded in the message, or "" if there is none."""

@@ -6,6 +6,7 @@ from sybline.service.activity import ActivityDirectory
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
+from sybline.service.job_figures import JobFigures
 from sybline.service.permissions import PermissionOperations
 from sybline.service.scans import Scanner
 from sybline.service.streams import StreamOperations
@@ -27,6 +28,7 @@ class MemberServices:
         self.scanner = Scanner(api_context, scanned, self.streams)
         self.directory = ConsumerDirectory(api_context)
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
+        self.job_figures = JobFigures(api_context, self.gate.multiplexer.jobs, self.activity)
         self.long_calls = LongLivedCalls(api_context.machine, api_context.room)
 
 

@@ -119,6 +119,7 @@ FILE_ORIGINS: Final = 7  # New segments and cold files name the cluster's UID (A
 # --- release 0.8.0 ---
 ERROR_BUDGET: Final = 8  # The error texts of all queues share one budget (N-10).
 JOB_DEFAULTS: Final = 8  # A queue in use can get a dead-letter queue, and the defaults for jobs.
+JOB_FIGURES: Final = 8  # Members report the figures of each job name to the leader (ADR-0056).
 ROUTING_WHEN_DUE: Final = 8  # A delayed exchange holds a message, and routes it when it is due.
 SCHEDULES: Final = 8  # A queue accepts each occurrence of a periodic job once (F-25).
 LATE_ACKS_WHILE_WAITING: Final = 8  # A late ack also counts for a message that is blocked or in a backoff (L-6).

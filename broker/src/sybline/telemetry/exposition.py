@@ -43,11 +43,11 @@ class DurationHistogram:
 
     __slots__ = ("_bounds", "_counts", "_total_s")
 
-    def __init__(self, bounds_s: Sequence[float]) -> None:
+    def __init__(self, bounds_s: Sequence[float], counts: Sequence[int] = (), total_s: float = 0.0) -> None:
         """`bounds_s` are the buckets' upper bounds, ascending. The +Inf bucket is added."""
         self._bounds = bounds_s
-        self._counts = [0] * (len(bounds_s) + 1)
-        self._total_s = 0.0
+        self._counts = list(counts) or [0] * (len(bounds_s) + 1)
+        self._total_s = total_s
 
     @property
     def count(self) -> int:

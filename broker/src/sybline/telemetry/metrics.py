@@ -6,7 +6,7 @@ the response. The process and Python metrics come from prometheus_client.
 
 import platform
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib.metadata import version
 from typing import Final
 
@@ -20,6 +20,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.amqp_metrics import AmqpCounts, render_amqp_metrics
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
+from sybline.telemetry.job_metrics import CountedJob, render_job_metrics
 from sybline.telemetry.member_metrics import MetricsSource, render_cluster_totals, render_member_metrics
 from sybline.telemetry.queue_metrics import QueueMetrics
 from sybline.telemetry.schedule_metrics import render_schedule_metrics
@@ -93,6 +94,7 @@ class Metrics:
         self._read_counts = ReadCounts({}, {}, {})
         self._retention_grace_ms: Callable[[], int] = int
         self._queues = QueueMetrics()
+        self._list_jobs: Callable[[], Iterable[CountedJob]] = list
         self._process = _build_process_registry()
 
     # --- calls ---
@@ -152,6 +154,10 @@ class Metrics:
     def watch_consumers(self, count: Callable[[QueueKey], int]) -> None:
         """Include the consumers that this member serves in every scrape."""
         self._queues.count_consumers = count
+
+    def watch_jobs(self, list_jobs: Callable[[], Iterable[CountedJob]]) -> None:
+        """Include the figures of each job name in every scrape."""
+        self._list_jobs = list_jobs
 
     def watch_tls(self, sources: Sequence[TlsSource]) -> None:
         """Include these certificates in every scrape."""
@@ -230,6 +236,7 @@ class Metrics:
             render_stream_metrics(machine, queues, self._read_counts, member.now_ms(), self._retention_grace_ms()),
             render_vhost_metrics(map(machine.vhost, vhosts)),
             render_schedule_metrics(map(machine.vhost, vhosts), member.now_ms()),
+            render_job_metrics(self._list_jobs(), vhosts),
         ]
 
 

@@ -273,7 +273,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes", "paused", "rate_limit", "rate_period_ms", "rate_burst", "max_unacked", "group_max_unacked", "consumer_timeout_ms", "unique_until", "unique_for_ms", "group_rate_limit", "group_rate_period_ms", "group_rate_burst")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes", "paused", "rate_limit", "rate_period_ms", "rate_burst", "max_unacked", "group_max_unacked", "consumer_timeout_ms", "unique_until", "unique_for_ms", "group_rate_limit", "group_rate_period_ms", "group_rate_burst", "job_figures")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -307,6 +307,7 @@ class QueueOptions(_message.Message):
     GROUP_RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     GROUP_RATE_PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
     GROUP_RATE_BURST_FIELD_NUMBER: _ClassVar[int]
+    JOB_FIGURES_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -340,7 +341,8 @@ class QueueOptions(_message.Message):
     group_rate_limit: int
     group_rate_period_ms: int
     group_rate_burst: int
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., paused: _Optional[bool] = ..., rate_limit: _Optional[int] = ..., rate_period_ms: _Optional[int] = ..., rate_burst: _Optional[int] = ..., max_unacked: _Optional[int] = ..., group_max_unacked: _Optional[int] = ..., consumer_timeout_ms: _Optional[int] = ..., unique_until: _Optional[str] = ..., unique_for_ms: _Optional[int] = ..., group_rate_limit: _Optional[int] = ..., group_rate_period_ms: _Optional[int] = ..., group_rate_burst: _Optional[int] = ...) -> None: ...
+    job_figures: str
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., paused: _Optional[bool] = ..., rate_limit: _Optional[int] = ..., rate_period_ms: _Optional[int] = ..., rate_burst: _Optional[int] = ..., max_unacked: _Optional[int] = ..., group_max_unacked: _Optional[int] = ..., consumer_timeout_ms: _Optional[int] = ..., unique_until: _Optional[str] = ..., unique_for_ms: _Optional[int] = ..., group_rate_limit: _Optional[int] = ..., group_rate_period_ms: _Optional[int] = ..., group_rate_burst: _Optional[int] = ..., job_figures: _Optional[str] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")
@@ -973,6 +975,88 @@ class Schedule(_message.Message):
     overdue_ms: int
     paused: bool
     def __init__(self, queue: _Optional[str] = ..., name: _Optional[str] = ..., last_run_at_ms: _Optional[int] = ..., next_run_at_ms: _Optional[int] = ..., runs: _Optional[int] = ..., skipped: _Optional[int] = ..., gaps: _Optional[int] = ..., overdue_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
+
+class ListJobFiguresRequest(_message.Message):
+    __slots__ = ("name", "with_minutes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_MINUTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    with_minutes: bool
+    def __init__(self, name: _Optional[str] = ..., with_minutes: _Optional[bool] = ...) -> None: ...
+
+class ListJobFiguresResponse(_message.Message):
+    __slots__ = ("jobs", "gaps", "queues", "now_ms", "total")
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    NOW_MS_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    jobs: _containers.RepeatedCompositeFieldContainer[JobFigures]
+    gaps: _containers.RepeatedCompositeFieldContainer[JobFiguresGap]
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    now_ms: int
+    total: int
+    def __init__(self, jobs: _Optional[_Iterable[_Union[JobFigures, _Mapping]]] = ..., gaps: _Optional[_Iterable[_Union[JobFiguresGap, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., now_ms: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
+
+class JobFigures(_message.Message):
+    __slots__ = ("queue", "job", "others", "done", "retried", "failed", "unknown", "wait", "run", "minutes")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    JOB_FIELD_NUMBER: _ClassVar[int]
+    OTHERS_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    RETRIED_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    MINUTES_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    job: str
+    others: bool
+    done: int
+    retried: int
+    failed: int
+    unknown: int
+    wait: JobTimes
+    run: JobTimes
+    minutes: _containers.RepeatedCompositeFieldContainer[JobMinute]
+    def __init__(self, queue: _Optional[str] = ..., job: _Optional[str] = ..., others: _Optional[bool] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., unknown: _Optional[int] = ..., wait: _Optional[_Union[JobTimes, _Mapping]] = ..., run: _Optional[_Union[JobTimes, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[JobMinute, _Mapping]]] = ...) -> None: ...
+
+class JobTimes(_message.Message):
+    __slots__ = ("count", "p50_ms", "p95_ms")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    P50_MS_FIELD_NUMBER: _ClassVar[int]
+    P95_MS_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    p50_ms: int
+    p95_ms: int
+    def __init__(self, count: _Optional[int] = ..., p50_ms: _Optional[int] = ..., p95_ms: _Optional[int] = ...) -> None: ...
+
+class JobMinute(_message.Message):
+    __slots__ = ("at_ms", "done", "retried", "failed", "mean_run_ms")
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    RETRIED_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    MEAN_RUN_MS_FIELD_NUMBER: _ClassVar[int]
+    at_ms: int
+    done: int
+    retried: int
+    failed: int
+    mean_run_ms: int
+    def __init__(self, at_ms: _Optional[int] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., mean_run_ms: _Optional[int] = ...) -> None: ...
+
+class JobFiguresGap(_message.Message):
+    __slots__ = ("kind", "member", "since_ms", "text")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    member: int
+    since_ms: int
+    text: str
+    def __init__(self, kind: _Optional[str] = ..., member: _Optional[int] = ..., since_ms: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
 
 class ListSchedulesRequest(_message.Message):
     __slots__ = ("name", "page_size", "page_token")

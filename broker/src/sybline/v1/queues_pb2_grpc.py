@@ -110,6 +110,10 @@ class QueuesStub:
                 '/sybline.v1.Queues/ListGroups',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.FromString)
+        self.ListJobFigures = channel.unary_unary(
+                '/sybline.v1.Queues/ListJobFigures',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.FromString)
         self.ListSchedules = channel.unary_unary(
                 '/sybline.v1.Queues/ListSchedules',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesRequest.SerializeToString,
@@ -342,6 +346,14 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListJobFigures(self, request, context):
+        """List the last hour of each job name, in the queues with `job_figures`. The figures are up to 5 s old. Needs PeekQueue
+        on each queue. Members before release 0.8.0 respond with UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListSchedules(self, request, context):
         """List the periodic jobs of the queues that the caller may see, by queue and name. Members before release 0.8.0
         respond to this and the next two methods with UNIMPLEMENTED.
@@ -538,6 +550,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.ListGroups,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.SerializeToString,
+            ),
+            'ListJobFigures': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListJobFigures,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.SerializeToString,
             ),
             'ListSchedules': grpc.unary_unary_rpc_method_handler(
                     servicer.ListSchedules,
@@ -1214,6 +1231,32 @@ class Queues:
             '/sybline.v1.Queues/ListGroups',
             sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.ListGroupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ListJobFigures(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ListJobFigures',
+            sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.FromString,
             options,
             channel_credentials,
             insecure,

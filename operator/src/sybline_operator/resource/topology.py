@@ -239,6 +239,10 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
         "Drops a publish for this long after a message with the same unique key was stored, such as 50s; at most 30d.",
         None,
     )
+    job_figures: Literal["always", "never", "auto"] | None = field(
+        "Counts outcomes, wait and run time for each job name. With auto, the default, Celery's setup turns that on.",
+        None,
+    )
     dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)
     producers: AccessList | None = field(

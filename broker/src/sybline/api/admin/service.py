@@ -17,6 +17,7 @@ from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.expiry import ExpiryMethods
 from sybline.api.admin.groups import GroupAdministration
 from sybline.api.admin.identities import IdentityMethods
+from sybline.api.admin.job_figures import JobFigureMethods
 from sybline.api.admin.lost_messages import LostMessageMethods
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
@@ -63,6 +64,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             QueueAdministration(api_context, gate, services.directory),
             GroupAdministration(api_context, gate),
             ScheduleMethods(api_context, gate),
+            JobFigureMethods(services),
             messages,
             ScanMethods(services, messages, streams),
             UniqueKeyMethods(services),

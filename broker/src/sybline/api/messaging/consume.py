@@ -386,6 +386,7 @@ class ConsumeStream:
         self._consumer.update_credit_after_send(body_bytes, missing)
 
     def _encode(self, rows: Rows) -> bytes:
+        self._consumer.on_sent(rows)
         response = self._begin_response()
         fill_response(rows, response, wall_time(self._api_context))
         return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands import purging, queue_messages, waiting_jobs
+from sybline.cli.commands import job_figures, purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import change_group, list_exceptions
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
@@ -59,6 +59,7 @@ examples:
   sybline queues pause orders                              deliver nothing until `queues resume`
   sybline queues pause orders --group acme                 the same for one tenant
   sybline queues count orders --by group                   whose backlog is it
+  sybline queues jobs orders                               which job is slow or failing
   sybline queues peek orders --job-id invoice-4711         where is this job
   sybline queues peek orders-dlq                           show dead letters and their reasons
   sybline queues redrive orders                            move dead letters back to orders
@@ -324,6 +325,12 @@ QUEUES.command(
     add_filter_flags,
     examples=_SCAN_HELP,
 )(queue_messages.count)
+QUEUES.command(
+    "jobs",
+    "show outcomes, wait and run time of each job name in the last hour",
+    argument("name", nargs="?", default="", metavar="QUEUE", help="show only those of this queue"),
+    may_watch=True,
+)(job_figures.list_jobs)
 
 
 def _add_count_default(parser: Any) -> None:

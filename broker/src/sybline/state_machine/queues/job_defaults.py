@@ -1,4 +1,4 @@
-"""The job defaults: a dead-letter queue, an attempt limit and fair groups, unless something else sets them (Q-10).
+"""The job defaults: a dead-letter queue, an attempt limit, fair groups and job figures, unless set otherwise (Q-10).
 
 Like a policy, they change only a queue's effective options. So no declaration, file or resource conflicts with them.
 """
@@ -30,7 +30,8 @@ def fill_in(state: State, queue: Queue, options: StoredOptions) -> StoredOptions
     if not options.by_name()["max_attempts"] and (config.dead_letter or features.routes_dead_letters):
         config = structs.replace(config, retry_limit=limits.JOB_ATTEMPTS)
     slots = features.group_max_unacked or limits.JOB_GROUP_UNACKED
-    return StoredOptions(config, structs.replace(features, group_max_unacked=slots))
+    figures = features.job_figures or "always"
+    return StoredOptions(config, structs.replace(features, group_max_unacked=slots, job_figures=figures))
 
 
 def link_dead_letter_queue(state: State, queue: Queue, *, is_used: bool) -> None:

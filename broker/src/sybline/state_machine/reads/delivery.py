@@ -10,9 +10,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
-from sybline.state_machine.queues.leases import renewal, subscriptions
+from sybline.state_machine.queues.leases import renewal, requeuing, subscriptions
 from sybline.state_machine.queues.structures.moves import COPY
-from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
+from sybline.state_machine.reads.results import CountedQueue, DeliveryAllowance, LeaseSupply
 from sybline.state_machine.replies import AckFailure, Delivery, Reason
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
@@ -139,10 +139,32 @@ class DeliveryReads:
                     reasons[first] = dead_letter_info
         return cut, reasons
 
-    def has_unacked(self, queue: QueueKey, consumer: bytes) -> bool:
-        """Return whether a consumer leases messages of a queue; False also for an unknown queue."""
+    def count_leased(self, queue: QueueKey, consumer: bytes) -> int:
+        """Return how many messages of a queue a consumer leases; 0 also for an unknown queue."""
         found = self._state.queues.get(queue)
-        return found is not None and consumer in found.holdings and found.holdings[consumer].messages > 0
+        return found.holdings[consumer].messages if found is not None and consumer in found.holdings else 0
+
+    def counted_queue(self, queue: QueueKey) -> CountedQueue | None:
+        """Return what job figures need to know of a queue, or None if it has none."""
+        found = self._state.queues.get(queue)
+        if found is None or found.options.job_figures != "always":
+            return None
+        return CountedQueue(found.number, requeuing.delivery_limit(self._state, found) or 0, len(found.moves) > 0)
+
+    def has_delivered(self, queue: QueueKey) -> bool:
+        """Return whether a queue exists, and has ever delivered a message."""
+        found = self._state.queues.get(queue)
+        return found is not None and found.read_only_counters.delivered > 0
+
+    def last_move(self, queue: QueueKey, message_id: int) -> tuple[int, int] | None:
+        """Return the log index and the second at which a leased message moved to the tail of an existing queue.
+
+        Return None if it is where its publish has put it.
+        """
+        found = self._state.queues[queue]
+        key = found.moves.key_of(message_id)
+        span = found.leased.at(key) if key >= 0 and key != message_id else None
+        return None if span is None else (key // limits.BATCH_MESSAGES_MAX, span.entered_s)
 
     def existing_message_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
         """Return those of the given message ids that are in a queue."""

@@ -26,6 +26,11 @@ def name_of(key: QueueKey) -> str:
     return key.split(_MARK, 2)[2] if key[:1] == _MARK else key
 
 
+def vhost_of(key: QueueKey) -> int:
+    """Return the virtual host of a qualified queue name."""
+    return int(key.split(_MARK, 2)[1]) if key[:1] == _MARK else DEFAULT_VHOST
+
+
 def principal_of(user: str, vhost: int) -> str:
     """Return `user/vhost`, or just `user` in the default virtual host. User names cannot contain a slash."""
     return f"{user}/{vhost}" if vhost else user

@@ -1,0 +1,277 @@
+"""Counts the jobs that this member delivers from queues with `job_figures`, outside the log (ADR-0056).
+
+A delivery starts a run. Its ack, nack or reject ends the run, and is counted once it is committed.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, Protocol, TypeAlias
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.entry_bodies import EntryBodies
+from sybline.delivery.rows import Row, Rows
+from sybline.replication.calls.codec import decode_header
+from sybline.replication.interface import ReplicatedLog
+from sybline.state_machine.commands import Ack, Enqueue, EnqueueMigrated, Nack, Reject
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.replies import AckResult, Enqueued, PartlyEnqueued
+from sybline.state_machine.vhosts.names import QueueKey
+from sybline.telemetry.job_counts import (
+    ACKED,
+    BOUNDS_MS,
+    BUCKETS,
+    FAILED,
+    REPUBLISHED,
+    REQUEUED,
+    RUN,
+    UNKNOWN,
+    WAIT,
+    JobCounts,
+)
+from sybline.telemetry.job_metrics import CountedJob
+
+_RUNS_MAX: Final = 20_000  # Each takes about 200 bytes. The outcomes of further runs are unknown.
+_ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
+# The totals of its name, its monotonic start, what a nack means (REQUEUED or FAILED), and the number of its delivery.
+_Run: TypeAlias = tuple[list[int], float, int, int]
+_Holder: TypeAlias = tuple[QueueKey, bytes]
+
+
+class JobReader(Protocol):
+    """Reads what frameworks write into messages."""
+
+    def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int]:
+        """Return a job's name, and the Unix time in ms until which its worker holds it, or 0."""
+
+    def may_have_retries(self, command: Enqueue) -> bool:
+        """Return False if a quick search shows that a publish has no retry."""
+
+    def read_retry(self, body: memoryview, headers: bytes) -> str | None:
+        """Return a job's name if the message is a framework's retry."""
+
+
+class QueueJobs:
+    """The counts of one queue."""
+
+    __slots__ = ("names", "number", "since_s")
+
+    def __init__(self, number: int, since_s: float) -> None:
+        self.number = number
+        self.since_s = since_s
+        self.names: dict[str | None, JobCounts] = {}  # None stands for all names beyond the limit.
+
+
+class JobCounter:
+    """The counts and the running jobs of one member."""
+
+    def __init__(
+        self, log: ReplicatedLog, machine: Callable[[], StateMachine], clock: Clock, reader: JobReader
+    ) -> None:
+        self._log = log
+        self._machine = machine
+        self._clock = clock
+        self._reader = reader
+        self.queues: dict[QueueKey, QueueJobs] = {}
+        self.running: dict[_Holder, dict[int, _Run]] = {}  # By message id.
+        self._runs = self._rows = 0
+        self._is_crowded = False  # A name got no row of its own since the last `tidy`.
+        self.overflowed_s: float | None = None  # When a job was last not counted at all.
+
+    def list_jobs(self) -> Iterator[CountedJob]:
+        return ((key, name, counts) for key, queue in self.queues.items() for name, counts in queue.names.items())
+
+    # --- deliveries ---
+    def on_sent(self, queue: QueueKey, holder: bytes, rows: Rows) -> None:
+        """Start the runs of the messages that a consumer is about to receive."""
+        if (counted := self._machine().counted_queue(queue)) is None:
+            return
+        number, attempts, has_moves = counted
+        jobs, runs = self._open_queue(queue, number), self.running.setdefault((queue, holder), {})
+        now_ms, now_s, read_start = self._log.now_ms(), self._clock.monotonic_s(), self._reader.read_start
+        for row in rows.rows:
+            delivery, size = row.delivery, row.size
+            nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
+            for at in range(row.count):
+                position = row.position + at
+                if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
+                    continue
+                name, eta_ms = read_start(row.bodies[at * size : (at + 1) * size], row.headers)
+                totals = (jobs.names.get(name) or self._add_name(jobs, name)).totals
+                wait_ms = now_ms - (self._ready_ms(queue, position, row) if has_moves else row.published_ms)
+                began_s = now_s
+                if eta_ms:  # Until then, the job neither waits nor runs.
+                    late_ms = self._clock.wall_ms() - eta_ms
+                    wait_ms, began_s = min(wait_ms, late_ms), now_s - min(0, late_ms) / 1000
+                if delivery.acquired_count == 1:
+                    _observe(totals, WAIT, wait_ms)
+                if self._runs < _RUNS_MAX:
+                    self._runs += 1
+                    runs[position] = totals, began_s, nacked, delivery.acquired_count
+                else:
+                    totals[UNKNOWN] += 1
+
+    def _end_earlier_run(self, runs: dict[int, _Run], position: int, acquired_count: int) -> bool:
+        """End the run of an expired lease. Return False if the same delivery is merely sent again."""
+        if runs[position][3] == acquired_count:
+            return False
+        self._runs -= 1
+        runs.pop(position)[0][UNKNOWN] += 1
+        return True
+
+    def _ready_ms(self, queue: QueueKey, position: int, row: Row) -> int:
+        """Return the log time of the publish, or of the end of a delay, a redrive or another move."""
+        if (move := self._machine().last_move(queue, position)) is None:
+            return row.published_ms
+        index, second = move
+        if self._log.is_in_memory(index):  # The state has only the second, which is too coarse for a short wait.
+            with suppress(KeyError):
+                if (moved_ms := decode_header(self._log.payload(index)).now_ms) // 1000 == second:
+                    return moved_ms
+        return second * 1000 + 999
+
+    def _open_queue(self, queue: QueueKey, number: int) -> QueueJobs:
+        if (jobs := self.queues.get(queue)) is None or jobs.number != number:
+            jobs = self.queues[queue] = QueueJobs(number, self._clock.monotonic_s())
+        return jobs
+
+    def _add_name(self, jobs: QueueJobs, name: str) -> JobCounts:
+        key: str | None = name
+        if len(jobs.names) >= limits.JOB_NAMES_PER_QUEUE_MAX or self._rows >= limits.JOB_NAMES_MAX:
+            key, self._is_crowded = None, True
+        if key not in jobs.names:
+            if self._rows >= _ROWS_MAX:
+                self.overflowed_s = self._clock.monotonic_s()
+                return JobCounts()
+            self._rows += 1
+            jobs.names[key] = JobCounts()
+        return jobs.names[key]
+
+    # --- outcomes ---
+    def watch_settlement(self, command: Ack | Nack | Reject, on_outcome: OnOutcome) -> OnOutcome:
+        """End the runs that a command names, and return the callback that counts them."""
+        holder = command.caller.queue_key(command.queue), command.caller.consumer
+        if not (runs := self.running.get(holder)):
+            return on_outcome
+        # A redelivery may follow in the same commit, so the runs must leave now.
+        ended = {position: runs.pop(position) for position in _find_positions(runs, command.ranges)}
+        self._runs -= len(ended)
+        if isinstance(command, Nack) and command.undelivered:
+            return on_outcome
+        return partial(self._count_settlement, holder, command, ended, self._clock.monotonic_s(), on_outcome)
+
+    def _count_settlement(
+        self,
+        holder: _Holder,
+        command: Ack | Nack | Reject,
+        ended: dict[int, _Run],
+        ended_s: float,
+        on_outcome: OnOutcome,
+        outcome: Outcome,
+    ) -> None:
+        if type(outcome) is AckResult:
+            for position in _find_positions(ended, outcome.failed) if outcome.failed else ():
+                ended.pop(position)[0][UNKNOWN] += 1
+            verdict = ACKED if type(command) is Ack else FAILED if isinstance(command, Reject) else None
+            for totals, began_s, nacked, _ in ended.values():
+                totals[nacked if verdict is None else verdict] += 1
+                _observe(totals, RUN, int((ended_s - began_s) * 1000))
+        else:  # The consumer may try again.
+            self.running[holder] = ended | self.running.get(holder, {})
+            self._runs += len(ended)
+        on_outcome(outcome)
+
+    def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
+        """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
+        runs = self.running.pop((queue, holder), {})
+        self._runs -= len(runs)
+        if is_broken:
+            for totals, _, nacked, _ in runs.values():
+                totals[nacked] += 1
+
+    def on_resume(self, queue: QueueKey, former: bytes, holder: bytes) -> None:
+        """Let the runs of a consumer's earlier session continue."""
+        if (runs := self.running.pop((queue, former), None)) is not None:
+            self.running.setdefault((queue, holder), {}).update(runs)
+
+    # --- the retries of frameworks ---
+    def watch_publish(self, command: Enqueue, on_outcome: OnOutcome) -> OnOutcome:
+        """Return the callback that counts the retries in a publish to a queue with figures."""
+        if type(command) is EnqueueMigrated or not self._reader.may_have_retries(command):
+            return on_outcome
+        return partial(self._count_retries, command, on_outcome)
+
+    def _count_retries(self, command: Enqueue, on_outcome: OnOutcome, outcome: Outcome) -> None:
+        if type(outcome) is PartlyEnqueued or (type(outcome) is Enqueued and not outcome.duplicate):
+            rejected = {command.routing_keys[each.key_number] for each in getattr(outcome, "keys", ())}
+            machine, bodies = self._machine(), memoryview(command.bodies)
+            for _, count, offset, size, headers, routing in EntryBodies(command).retained_runs():
+                if routing.routing_key in rejected:
+                    continue
+                starts = [offset + at * size for at in range(count)]
+                names = [self._reader.read_retry(bodies[start : start + size], headers) for start in starts]
+                vhost = machine.vhost(command.caller.vhost)
+                for queue in vhost.queues_of(routing.routing_key, routing.exchange, headers) or ():
+                    self._add_retries(queue, names)
+        on_outcome(outcome)
+
+    def _add_retries(self, queue: QueueKey, names: Iterable[str | None]) -> None:
+        if (counted := self._machine().counted_queue(queue)) is not None:
+            jobs = self._open_queue(queue, counted[0])
+            for name in names:
+                if name is not None:
+                    (jobs.names.get(name) or self._add_name(jobs, name)).totals[REPUBLISHED] += 1
+
+    # --- periodic work ---
+    def tidy(self) -> None:
+        """End the runs whose leases are gone, and forget the queues without figures. Make room for new names."""
+        machine = self._machine()
+        for (queue, holder), runs in list(self.running.items()):
+            if len(runs) > (leased := machine.count_leased(queue, holder)):
+                held = {each.position for each in machine.peek(queue, -1, holder)} if leased else set()
+                for position in runs.keys() - held:
+                    runs.pop(position)[0][UNKNOWN] += 1
+            if not runs:
+                del self.running[queue, holder]
+        for queue, jobs in list(self.queues.items()):
+            if (counted := machine.counted_queue(queue)) is None or counted[0] != jobs.number:
+                del self.queues[queue]
+        if self._is_crowded:
+            self._forget_idle_names()
+        self._runs = sum(map(len, self.running.values()))
+        self._rows = sum([len(each.names) for each in self.queues.values()])
+
+    def _forget_idle_names(self) -> None:
+        """Only a lack of room ends a series, because Prometheus misses the first increase of a new one."""
+        self._is_crowded = False
+        busy = {id(run[0]) for runs in self.running.values() for run in runs.values()}
+        for jobs in self.queues.values():
+            jobs.names = {
+                name: each for name, each in jobs.names.items() if not each.is_idle or id(each.totals) in busy
+            }
+
+
+def _observe(totals: list[int], histogram: int, duration_ms: int) -> None:
+    at = histogram + bisect_left(BOUNDS_MS, duration_ms)
+    totals[at] += 1
+    if duration_ms > 0:  # A job may run before its eta, and a member's estimate of log time may be behind.
+        totals[at + BUCKETS] += duration_ms
+
+
+class _Range(Protocol):
+    @property
+    def position(self) -> int: ...
+    @property
+    def count(self) -> int: ...
+
+
+def _find_positions(runs: dict[int, _Run], ranges: Sequence[_Range]) -> list[int]:
+    """Return the ids of the runs in these disjoint ranges. A client may name far more messages than it holds."""
+    found: list[int] = []
+    for each in ranges:
+        named = range(each.position, each.position + each.count)
+        found += filter(runs.__contains__, named) if len(named) <= len(runs) else filter(named.__contains__, runs)
+    return found

@@ -1,0 +1,89 @@
+"""The counts and times of one job name on one member: since its start, and for each minute of the last hour."""
+
+from collections import deque
+from collections.abc import Sequence
+from operator import add, sub
+from typing import Final, NamedTuple
+
+from msgspec import msgpack
+
+BOUNDS_MS: Final = (
+    *(25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000),
+    *(150_000, 300_000, 900_000, 1_800_000, 3_600_000, 14_400_000),
+)
+BUCKETS: Final = len(BOUNDS_MS) + 1
+MINUTE_MS: Final = 60_000
+WINDOW_MINUTES: Final = 60
+# The places in a list of totals. A framework's retry publishes a copy and acks the original, perhaps on two members, so
+# only the sums over all members tell how many jobs are done.
+ACKED, REPUBLISHED, REQUEUED, FAILED, UNKNOWN = range(5)
+# Each histogram has the count of each bucket, and then the sum of each. The sums make the percentiles more exact.
+WAIT: Final = 5
+RUN: Final = WAIT + 2 * BUCKETS
+_TOTALS: Final = RUN + 2 * BUCKETS
+
+
+class Minute(NamedTuple):
+    """What a chart needs of one minute. It is sent between members as an array, so only append fields."""
+
+    number: int  # Since the Unix epoch.
+    acked: int
+    republished: int
+    requeued: int
+    failed: int
+    runs: int
+    run_ms: int
+
+    @classmethod
+    def of(cls, number: int, totals: Sequence[int]) -> "Minute":
+        counts, sums_ms = read_histogram(totals, RUN)
+        return cls(
+            number, totals[ACKED], totals[REPUBLISHED], totals[REQUEUED], totals[FAILED], sum(counts), sum(sums_ms)
+        )
+
+
+class JobCounts:
+    """Callers add to `totals`. The minutes are differences of those, so that counting needs no look at the date."""
+
+    __slots__ = ("_before_hour", "_before_minute", "_minutes", "totals")
+
+    def __init__(self) -> None:
+        self.totals = [0] * _TOTALS
+        self._before_minute = self._before_hour = [0] * _TOTALS
+        self._minutes: deque[tuple[int, bytes, bytes]] = deque()  # Each with its `Minute` and its totals, encoded.
+
+    @property
+    def is_idle(self) -> bool:
+        """Return whether nothing was counted in the last hour."""
+        return self.totals == self._before_hour
+
+    def end_minute(self, ended: int, current: int) -> None:
+        """Close the minute `ended`, and forget those that are more than an hour away from the `current` one."""
+        if self.totals != self._before_minute:
+            added = list(map(sub, self.totals, self._before_minute))
+            self._minutes.append((ended, msgpack.encode(Minute.of(ended, added)), msgpack.encode(added)))
+            self._before_minute = self.totals.copy()
+        while self._minutes and abs(current - self._minutes[0][0]) > WINDOW_MINUTES:
+            self._before_hour = list(map(add, self._before_hour, msgpack.decode(self._minutes.popleft()[2])))
+
+    def last_hour(self, current: int) -> tuple[list[int], list[bytes]]:
+        """Return the totals of the last hour, and each `Minute` with activity, encoded."""
+        minutes = [each[1] for each in self._minutes]
+        if self.totals != self._before_minute:
+            minutes.append(msgpack.encode(Minute.of(current, list(map(sub, self.totals, self._before_minute)))))
+        return list(map(sub, self.totals, self._before_hour)), minutes
+
+
+def read_histogram(totals: Sequence[int], at: int) -> tuple[Sequence[int], Sequence[int]]:
+    """Return the counts and the sums of the buckets of WAIT or RUN."""
+    return totals[at : at + BUCKETS], totals[at + BUCKETS : at + 2 * BUCKETS]
+
+
+def percentile_ms(totals: Sequence[int], at: int, percent: int) -> int:
+    """Return the mean of the bucket that holds a percentile of WAIT or RUN, or 0 without samples."""
+    counts, sums_ms = read_histogram(totals, at)
+    rank = sum(counts) * percent / 100
+    for count, sum_ms in zip(counts, sums_ms, strict=True):
+        if count and (rank := rank - count) <= 0:
+            return sum_ms // count
+    return 0
