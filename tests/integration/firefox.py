@@ -74,8 +74,9 @@ async def open_firefox(profile: Path) -> AsyncIterator[Tab]:
     settings = [f"user_pref({json.dumps(name)}, {json.dumps(value)});\n" for name, value in _SETTINGS.items()]
     (profile / "user.js").write_text("".join(settings))
     arguments = ("--headless", "--no-remote", "--profile", str(profile), "--remote-debugging-port", "0")
+    environment = {**os.environ, "HOME": str(profile)}  # As root, it rejects another user's, as in GitHub's containers.
     process = await asyncio.create_subprocess_exec(
-        firefox(), *arguments, stderr=asyncio.subprocess.PIPE, start_new_session=True
+        firefox(), *arguments, env=environment, stderr=asyncio.subprocess.PIPE, start_new_session=True
     )
     try:
         async with asyncio.timeout(START_S):
@@ -92,7 +93,9 @@ async def open_firefox(profile: Path) -> AsyncIterator[Tab]:
 
 async def _read_address(process: asyncio.subprocess.Process) -> str:
     assert process.stderr is not None
+    lines = []
     async for line in process.stderr:
+        lines.append(line.decode(errors="replace"))
         if found := re.search(rb"WebDriver BiDi listening on (ws://\S+)", line):
             return found[1].decode()
-    raise AssertionError("Firefox ended")
+    raise AssertionError(f"Firefox ended: {''.join(lines[-20:])}")
