@@ -1,12 +1,13 @@
-"""`kubectl sybline` against a stand-in for kubectl, whose `exec` runs the command on this machine."""
+"""`kubectl sybline` against a stand-in for kubectl, whose `exec` runs on this machine, beside a real member."""
 
+import asyncio
 import json
 import os
 import signal
 import subprocess
 import sys
 import tarfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,9 @@ from sybline_operator.json_object import Json
 from sybline_operator.plugin import kubectl
 from sybline_operator.plugin.main import split_flags
 from sybline_operator.resource.pod_rules import BROKER
+from tests.support.certificates import Authority, write_material
+from tests.support.channels import Trust
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -25,14 +29,18 @@ KUBECTL = """#!/bin/sh
 here=$(dirname "$0"); echo "$*" >>"$here/calls"
 while [ "${1#-}" != "$1" ]; do shift 2; done
 [ ! -e "$here/forbidden-$1" ] || { echo 'Error from server (Forbidden): User "ann" cannot '"$1" >&2; exit 1; }
-# As with kubectl 1.29, and a Deployment that appears only after the first poll.
-case "$*" in
-  *--for=create*) echo 'error: unrecognized condition: "create"' >&2; exit 1 ;;
-  "get deployment "*--ignore-not-found*) [ -e "$here/polled" ] || exec touch "$here/polled"; touch "$here/deployed" ;;
-  wait*deployment/*) [ -e "$here/deployed" ] || { echo 'Error from server (NotFound)' >&2; exit 1; } ;;
-esac
+if [ "$2" = secret ] && grep -q denied "$here/secret.json"; then exit 1; fi
+# A Deployment appears only after the first poll.
+case "$*" in "get deployment "*) [ -e "$here/polled" ] || exec touch "$here/polled"; exec printf 1 ;; esac
 case $1 in
-  exec) while [ "$1" != -- ]; do shift; done; shift; [ "$1" = python3 ] && echo a_metric 1 || "$@" ;;
+  exec)
+    input=/dev/null; while [ "$1" != -- ]; do [ "$1" != -i ] || input=; shift; done; shift
+    case "$*" in
+      *python3*) echo a_metric 1 ;;
+      bash*) echo $$ >"$here/relay"
+        exec bash -c "$(printf %s "$3" | sed "s|/etc/sybline|$POD_FILES|; s|/2221|/$POD_PORT|")" ;;
+      *) if [ "$input" ]; then "$@" <"$input"; else cat | "$@"; fi ;;  # With -i, kubectl reads all of its input.
+    esac ;;
   get) case "$*" in *part-of*) false ;; *) cat "$here/${2%%.*}.json" 2>/dev/null ;; esac || echo '{"items": []}' ;;
   create) cat >"$here/created.json"; printf orders-store-x ;;
   logs) [ ! -e "$here/waiting-$2" ] && echo 'a line about "shop" with http://ann:hunter2@proxy/?key=hunter2' ;;
@@ -40,10 +48,10 @@ case $1 in
   port-forward) echo "Forwarding from 127.0.0.1:4711 -> 8080"; echo "error: lost connection to pod" ;;
 esac
 """
+# The program in the pod.
 SYBLINE = """#!/bin/sh
 case $1 in
-  top) printf '%s\\n' "3 queues" "" "QUEUE  HELD BY  TROUBLE" "full   -        full" "held   paused   -" "fine   -  " ;;
-  consume) exec "$PYTHON" -c 'import time
+  log) exec "$PYTHON" -c 'import time
 try: print("started", flush=True); time.sleep(600)
 except KeyboardInterrupt: print("stopped"); raise SystemExit(7)' ;;
   *) echo "$@"; cat; exit "${STATUS:-0}" ;;
@@ -71,8 +79,32 @@ def store_cluster(directory: Path, spec: Json, **status: object) -> None:
     (directory / "syblineclusters.json").write_text(json.dumps({"metadata": about, "spec": spec, "status": status}))
 
 
+@pytest.fixture(scope="module")
+def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A member that requires client certificates. Its directory has the files of a pod's /etc/sybline."""
+    files, authority = tmp_path_factory.mktemp("pod"), Authority()
+    write_material(files / "tls", pair := authority.issue(), authority)
+    for name, content in {
+        "admin/username": ADMIN.encode(),
+        "admin/password": f"{ADMIN_PASSWORD}\n".encode(),
+        "config/sybline.yaml": b"tls:\n  client_auth: required\n",
+        "tls/ca.crt": authority.pem,
+        "tls/tls.crt": pair.certificate,
+        "tls/tls.key": pair.key,
+    }.items():
+        (files / name).parent.mkdir(exist_ok=True)
+        (files / name).write_bytes(content)
+    settings = {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "required", "TLS_CERT_DIR": str(files / "tls")}
+    trust = Trust(authority.pem, pair.certificate, pair.key)
+    with Cluster(files, members=1, settings=settings, trust=trust) as cluster:
+        asyncio.run(cluster.start_and_wait())
+        yield cluster
+
+
 @pytest.fixture
-def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, member: Cluster) -> Run:
+    monkeypatch.setenv("POD_FILES", str(member.directory))
+    monkeypatch.setenv("POD_PORT", str(member[1].grpc_port))
     for name, text in (("kubectl", KUBECTL), ("sybline", SYBLINE)):
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o700)
@@ -80,6 +112,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     (tmp_path / "pods.json").write_text(json.dumps({"items": pods}))
     store_cluster(tmp_path, {})
     monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.defpath}")
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setenv("PYTHON", sys.executable)
 
     def run(line: str, text: str = "") -> subprocess.CompletedProcess[str]:
@@ -118,24 +151,65 @@ def test_report_keeps_the_log_of_one_operator_when_another_has_none(run: Run, tm
     assert found == {"orders-1.log", "orders-1.previous.log"}
 
 
-def test_command_runs_in_a_ready_member_with_input_and_exit_status(
+def test_command_runs_here_with_local_files_and_input_as_the_administrator(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    for name in ("SYB_PASSWORD", "SYB_TOKEN", "SYB_VHOST", "SYB_PROFILE", "SYBLINE_URL"):
+        monkeypatch.setenv(name, "of-another-cluster")
+    (tmp_path / "local.yaml").write_text("queues: {local: {}}")
+    done = run("orders definitions apply local.yaml -n shop --context c")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert all(call.startswith("-n shop --context c ") for call in calls(tmp_path) if " -- " in call)
+    body = "x" * 500_000  # more than the buffers on its way
+    assert run("orders publish local", f"{body}\n").stdout == "published: 1\n"
+    assert run("orders consume local --count 1").stdout == f"{body}\n"
+    assert run("orders queues show").returncode == 2
+    assert "needs no login" in run("orders logout").stderr
+
+
+def test_commands_spare_the_leader_unless_no_other_member_is_ready(run: Run, tmp_path: Path) -> None:
+    store_cluster(tmp_path, {}, leader="orders-1")
+    for is_ready, chosen in ((False, "orders-1"), (True, "orders-2")):
+        pods = [pod("orders-1", is_ready=True), pod("orders-2", is_ready=is_ready)]
+        (tmp_path / "pods.json").write_text(json.dumps({"items": pods}))
+        run("orders version")
+        assert calls(tmp_path)[-1].startswith(f"exec {chosen} ")
+
+
+def test_only_a_command_that_reads_standard_input_gets_it(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    loop = 'printf "a\\nb\\n" | while read q; do "$@" orders queues create $q; "$@" orders version; echo "did $q"; done'
+    done = subprocess.run(
+        ["sh", "-ec", loop, "sh", *PLUGIN], capture_output=True, text=True, timeout=HANG_S, check=True
+    )
+    assert [line for line in done.stdout.splitlines() if line.startswith("did")] == ["did a", "did b"]
     monkeypatch.setenv("STATUS", "3")
-    done = run("orders publish q -n shop --context c", "body")
-    assert (done.returncode, done.stdout) == (3, "publish q\nbody")
-    assert all(call.startswith("-n shop --context c ") for call in calls(tmp_path))
-    assert "exec -i orders-1 " in calls(tmp_path)[-1]
+    done = run("orders reset-admin --new-password-file=/dev/stdin", "new")
+    assert (done.returncode, done.stdout) == (3, "reset-admin --new-password-file=/dev/stdin\nnew")
+
+
+def test_a_command_connects_again_when_its_relay_ends_and_stops_on_a_signal(run: Run, tmp_path: Path) -> None:
+    run("orders publish --create lasting one")
+    command = [*PLUGIN, "orders", "consume", "lasting", "--count=9", f"--timeout={HANG_S}"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout.readline() == "one\n"
+            os.killpg(int((tmp_path / "relay").read_text()), signal.SIGKILL)
+            run("orders publish lasting two")
+            assert "two\n" in process.stdout  # "one" comes again if its ack was lost.
+        finally:
+            process.terminate()
+        assert process.wait(HANG_S) == 128 + signal.SIGTERM
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="a pod has /proc")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_reaches_the_command_in_the_pod(run: Run, number: int) -> None:
-    command = [*PLUGIN, "orders", "consume", "q"]
+def test_a_command_in_the_pod_has_it_alone_and_gets_signals(run: Run, tmp_path: Path, number: int) -> None:
+    command = [*PLUGIN, "orders", "log", "verify"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout.readline() == "started\n"
+        is_free = subprocess.call(["flock", "--nonblock", tmp_path, "true"]) == 0
         process.send_signal(number)
-        assert (process.communicate(timeout=HANG_S)[0], process.returncode) == ("stopped\n", 7)
+        assert (process.communicate(timeout=HANG_S)[0], process.returncode, is_free) == ("stopped\n", 7, False)
 
 
 def test_missing_permission_cluster_or_kubectl_is_one_line(
@@ -146,6 +220,8 @@ def test_missing_permission_cluster_or_kubectl_is_one_line(
         assert (done.returncode, done.stdout) == (1, "")
         return done.stderr.removeprefix("kubectl sybline: ")
 
+    (tmp_path / "forbidden-exec").touch()
+    assert error() == 'Error from server (Forbidden): User "ann" cannot exec\n'
     (tmp_path / "pods.json").write_text('{"items": []}')
     assert error() == "no member of orders runs: 2 of 3 members serve\n"
     (tmp_path / "syblineclusters.json").write_text("")
@@ -163,6 +239,10 @@ def test_status_shows_members_and_only_troubled_queues(run: Run, tmp_path: Path)
     store_cluster(
         tmp_path, {}, members=members, conditions=conditions, backup={"lastSuccess": {"id": "B-1", "time": "noon"}}
     )
+    queues = {"fine": {}, "full": {"max_messages": 1}, "held": {}}
+    run("orders definitions apply -", json.dumps({"queues": queues}))
+    run("orders publish full one")
+    run("orders queues pause held")
     printed = run("orders status").stdout
     assert printed.count("the one cause") == 1
     for words in ("exited with status 1", "B-1", "\nfull ", "\nheld ", "no operator has refreshed"):
@@ -170,6 +250,13 @@ def test_status_shows_members_and_only_troubled_queues(run: Run, tmp_path: Path)
     assert "fine" not in printed
     (tmp_path / "forbidden-exec").touch()
     assert "the queues are not known: Error from server (Forbidden)" in run("orders status").stdout
+    document = json.loads(run("orders status -o json").stdout)
+    assert (document["troubledQueues"], "Forbidden" in document["queuesError"]) == (None, True)
+    (tmp_path / "forbidden-exec").unlink()
+    document = json.loads(run("orders status --json").stdout)
+    assert (document["name"], document["stale"], document["status"]["members"]) == ("orders", True, members)
+    found = {each["name"]: each for each in document["troubledQueues"]}
+    assert ("full" in found["full"]["trouble"], found["held"]["heldBy"], "fine" in found) == (True, "paused", False)
 
 
 @pytest.mark.parametrize("line", ["list", "verify --backup all", "delete B-1"])
@@ -192,6 +279,8 @@ def test_console_prints_its_address_and_the_login(run: Run, tmp_path: Path) -> N
     done = run("orders console --port 0")
     assert done.stdout.split() == ["console:", "http://localhost:4711", "user:", "a", "password:", "b"]
     assert (done.returncode, done.stderr) == (1, "kubectl sybline: error: lost connection to pod\n")
+    (tmp_path / "secret.json").write_text("denied")
+    assert run("orders console").stdout.endswith(f"password: {ADMIN_PASSWORD}\n")
 
 
 def test_report_has_no_secret_of_the_spec_and_reads_no_secret_or_message(run: Run, tmp_path: Path) -> None:
@@ -211,6 +300,7 @@ def test_report_has_no_secret_of_the_spec_and_reads_no_secret_or_message(run: Ru
     with tarfile.open(tmp_path / "r.tgz") as archive:
         texts = {each.name.partition("/")[2]: archive.extractfile(each).read().decode() for each in archive}
     assert {"settings.yaml", "logs/orders-0.log", "metrics/orders-1.txt", "resources/pods.json"} <= texts.keys()
+    assert "member-1" in texts["commands/members-list.txt"]
     assert "the-name-stays" in texts["resources/syblinecluster.json"]
-    assert [name for name, text in texts.items() if SECRET in text] == []
+    assert [name for name, text in texts.items() if SECRET in text or ADMIN_PASSWORD in text] == []
     assert [call for call in calls(tmp_path) if "get secret" in call or "peek" in call] == []

@@ -236,6 +236,134 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/version: 0.8.0
+  name: sybline-plugin
+rules:
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblineclusters
+  verbs:
+  - get
+- apiGroups:
+  - ''
+  resources:
+  - pods
+  verbs:
+  - get
+  - list
+- apiGroups:
+  - ''
+  resources:
+  - pods/exec
+  - pods/portforward
+  verbs:
+  - get
+  - create
+- apiGroups:
+  - apps
+  resources:
+  - deployments
+  verbs:
+  - get
+- apiGroups:
+  - ''
+  resources:
+  - services
+  verbs:
+  - get
+  - list
+- apiGroups:
+  - ''
+  resources:
+  - configmaps
+  - pods/log
+  verbs:
+  - get
+- apiGroups:
+  - ''
+  resources:
+  - events
+  - persistentvolumeclaims
+  verbs:
+  - list
+- apiGroups:
+  - apps
+  resources:
+  - statefulsets
+  verbs:
+  - list
+- apiGroups:
+  - batch
+  resources:
+  - cronjobs
+  - jobs
+  verbs:
+  - list
+- apiGroups:
+  - policy
+  resources:
+  - poddisruptionbudgets
+  verbs:
+  - list
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinequeues
+  - syblineusers
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
+  - syblinebackups
+  verbs:
+  - list
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.8.0
+  name: sybline-plugin-backups
+rules:
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblineclusters
+  verbs:
+  - get
+- apiGroups:
+  - ''
+  resources:
+  - pods
+  verbs:
+  - get
+  - create
+  - delete
+- apiGroups:
+  - ''
+  resources:
+  - pods/exec
+  verbs:
+  - get
+  - create
+- apiGroups:
+  - ''
+  resources:
+  - limitranges
+  verbs:
+  - list
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.8.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
   name: syblineclusters-edit
 rules:

@@ -2,7 +2,7 @@
 
 Arguments and environment variables come first. A command that runs in a member's container or environment takes the
 rest from that member's settings, so `kubectl exec orders-0 -- sybline members list` needs no arguments. Elsewhere it
-uses a saved login.
+uses a saved login. `kubectl sybline` brings a member of its own.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from sybline.cli.credentials import TOKEN_VARIABLE, load_token, read_secret
 from sybline.cli.profiles import DEFAULT_PROFILE, PROFILE_VARIABLE, Profile, read_profile
 from sybline.cli.prompts import ask_password
 from sybline.client import environment as variables
-from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.access import CONNECT_S, Access, Certificates, load_certificates
 from sybline.client.environment import PASSWORD_VARIABLE
 from sybline.client.url import Url
 from sybline.identities import is_jwt
@@ -60,7 +60,8 @@ class LocalMember:
     server: str
     user: str
     password: str = field(repr=False)  # empty if the settings have no password
-    tls: TlsPaths | None = None
+    tls: TlsPaths | Certificates | None = None
+    connect_s: float = CONNECT_S
 
 
 def find_local_member(environment: Mapping[str, str]) -> tuple[LocalMember | None, str]:
@@ -118,7 +119,7 @@ def load_access(arguments: argparse.Namespace) -> Access:
     """
     own, problem, profile, url = _find_connection_defaults(arguments)
     access = _load_servers_and_credentials(arguments, own, problem, profile, url)
-    return _with_vhost(access, arguments, profile, url)
+    return _with_vhost(replace(access, connect_s=own.connect_s) if own else access, arguments, profile, url)
 
 
 def _with_vhost(access: Access, arguments: argparse.Namespace, profile: Profile | None, url: Url | None) -> Access:
@@ -200,6 +201,12 @@ def load_saved_login(profile: Profile) -> Access:
     return _access_from_profile(profile, profile.servers, _load_tls(profile, None))
 
 
+def load_access_of(member: LocalMember) -> Access:
+    """Return the connection parameters of a member's first administrator, or raise UsageError."""
+    tls = _load_tls(argparse.Namespace(ca=None, cert=None, key=None), member.tls)
+    return Access((member.server,), member.user, member.password, tls=tls, connect_s=member.connect_s)
+
+
 def load_servers(arguments: argparse.Namespace) -> Access:
     """Return the addresses and certificates from the arguments, the local member or a saved login.
 
@@ -223,6 +230,8 @@ def _find_connection_defaults(
     Raises:
         UsageError: the named profile does not exist.
     """
+    if getattr(arguments, "reach_member", None) and not (arguments.server or arguments.profile):
+        return arguments.reach_member(), "", None, None
     own, problem, profile, url = None, "", None, None
     if name := arguments.profile or _profile_name_from_environment():
         profile = read_profile(name, os.environ)
@@ -303,17 +312,17 @@ def _use_profile_certificates(arguments: argparse.Namespace, profile: Profile) -
 
 
 def _load_tls(
-    files: argparse.Namespace | Profile, own: TlsPaths | None, *, may_use_variable: bool = False
+    files: argparse.Namespace | Profile, own: TlsPaths | Certificates | None, *, may_use_variable: bool = False
 ) -> Certificates | None:
     """Load the TLS files named in `files`, falling back to those of the environment or the local member."""
     ca, cert, key = files.ca, files.cert, files.key
     is_in_variable = ca is None and may_use_variable and variables.has_ca()
     if (cert is None) != (key is None) or (cert is not None and ca is None and not is_in_variable):
         raise UsageError("--cert and --key must be given together, and need --ca")
-    server_name = _read_server_name(own.server_certificate) if own else ""
+    server_name = _read_server_name(own) if own else ""
     if ca is None and not is_in_variable:
-        if own is None:
-            return None
+        if not isinstance(own, TlsPaths):
+            return own
         ca, cert, key = own.ca, own.cert, own.key
     from sybline.tls.files import TlsFileError
 
@@ -324,18 +333,29 @@ def _load_tls(
         raise UsageError(str(error)) from error
 
 
-def _read_server_name(path: Path) -> str:
-    """Return a host name to verify the local member's certificate against, since it may not cover loopback."""
+def _read_server_name(own: TlsPaths | Certificates) -> str:
+    from sybline.tls.files import TlsFileError, read_file
+
+    if isinstance(own, Certificates):
+        return own.server_name
+    try:
+        return parse_server_name(read_file(own.server_certificate), own.server_certificate)
+    except TlsFileError as error:
+        raise UsageError(str(error)) from error
+
+
+def parse_server_name(certificate: bytes, path: Path) -> str:
+    """Return a host name to verify a member's certificate against, since it may not cover loopback.
+
+    Raises:
+        TlsFileError: it is no certificate.
+    """
     from cryptography.x509 import DNSName, IPAddress
 
     from sybline.tls.certificates import parse_certificates
-    from sybline.tls.files import TlsFileError, read_file
     from sybline.tls.signing import read_subject_alt_names
 
-    try:
-        names = read_subject_alt_names(parse_certificates(read_file(path), path)[0])
-    except TlsFileError as error:
-        raise UsageError(str(error)) from error
+    names = read_subject_alt_names(parse_certificates(certificate, path)[0])
     if names is None:
         return ""
     found = [*names.get_values_for_type(DNSName), *map(str, names.get_values_for_type(IPAddress))]

@@ -12,7 +12,7 @@ import io
 import os
 import sys
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
@@ -35,6 +35,7 @@ from sybline.cli.commands import (
     tls,
     version,
 )
+from sybline.cli.connection import LocalMember
 from sybline.cli.dev import command as dev
 from sybline.cli.repeated_flags import RepeatedFlags
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
@@ -184,14 +185,17 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
     return parser
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Parse `arguments` (default: `sys.argv`), run the command, and return the exit status."""
+def main(arguments: Sequence[str] | None = None, *, reach_member: Callable[[], LocalMember] | None = None) -> int:
+    """Parse `arguments` (default: `sys.argv`), run the command, and return the exit status.
+
+    `reach_member` is called for the address and the login of a command that has neither --server nor --profile.
+    """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # a path may have characters that the terminal's encoding lacks
             stream.reconfigure(errors="backslashreplace")
     warnings.showwarning = _print_warning
     try:
-        parsed = build_parser(is_lazy=True).parse_args(arguments)
+        parsed = build_parser(is_lazy=True).parse_args(arguments, argparse.Namespace(reach_member=reach_member))
         status: int = parsed.run(parsed)
         if sys.stdout is not None:  # as after `>&-`
             sys.stdout.flush()

@@ -7,10 +7,13 @@ import os
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from pathlib import Path
+from typing import Final
 
 from sybline import limits
 from sybline.identities import is_jwt
 from sybline.util.text import trim
+
+CONNECT_S: Final = 5.0  # The default connect timeout.
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +59,7 @@ class Access:
     tls: Certificates | None = None  # None means plaintext.
     # Tried second, in case surrounding whitespace is part of the password.
     untrimmed_password: str = field(default="", repr=False)
-    connect_s: float = 5.0  # The connect timeout.
+    connect_s: float = CONNECT_S
     uses_proxy: bool = False  # Honour variables such as http_proxy, except for loopback addresses.
     is_for_administration: bool = False  # Keep the session in the Raft log, so that it needs no Redis.
     is_kept: bool = False  # The token is saved for later commands, so each command renews it.

@@ -18,12 +18,27 @@ from sybline_operator.names import GROUP, KIND, PLURAL, Names
 CALL_S: Final = 60.0
 BROKER: Final = "broker"  # `resource.pod_rules` has this name too, but needs the packages of the operator.
 _STOP_S: Final = 30.0  # for an interrupted command to end
-# `kubectl exec` passes no signal on, so without a terminal the command would run on, and a consumer would go on acking.
+_STANDARD_INPUT: Final = ("-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
+# `kubectl exec` passes no signal on, so without a terminal the command would run on.
 _SIGNAL: Final = 'for p in /proc/[0-9]*; do if grep -qsa "$1" $p/environ; then kill -s "$2" ${p#/proc/}; fi; done'
+
+# Python takes tens of megabytes from a member's memory limit, so such processes take turns in its container.
+IN_TURN: Final = (
+    "sh",
+    "-c",
+    'exec 9<"${TMPDIR:-/tmp}"; flock -w 50 9 || { echo "another command runs in this pod" >&2; exit 1; }; exec "$@"',
+    "sh",
+)
 
 
 class PluginError(Exception):
     """The command failed. The text is one line for the user."""
+
+
+def describe_failure(verb: str, status: int, stderr: str) -> str:
+    """Return the last line of kubectl's error."""
+    lines = [line for line in stderr.splitlines() if line and not line.startswith("command terminated")]
+    return lines[-1] if lines else f"`kubectl {verb}` exited with {status}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +68,7 @@ class Kubectl:
         except subprocess.TimeoutExpired as error:
             raise PluginError(f"`kubectl {arguments[0]}` has not ended within {timeout_s:g} s") from error
         if done.returncode:
-            lines = [line for line in done.stderr.splitlines() if line and not line.startswith("command terminated")]
-            raise PluginError(lines[-1] if lines else f"`kubectl {arguments[0]}` exited with {done.returncode}")
+            raise PluginError(describe_failure(arguments[0], done.returncode, done.stderr))
         return done.stdout
 
     def find_namespace(self) -> str:
@@ -69,13 +83,15 @@ class Kubectl:
     def list_all(self, kind: str, *arguments: str) -> Sequence[Json]:
         return list(self.get(kind, *arguments)["items"])
 
-    def attach(self, pod: str, container: str, arguments: Sequence[str]) -> int:
-        """Run `sybline` in a pod with this process's input, output and terminal, and return its exit status."""
+    def attach(self, pod: str, container: str, words: Sequence[str]) -> int:
+        """Run a command in a pod with this process's output and terminal, and return its exit status."""
         where = (pod, f"--container={container}", "--")
         if sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty():
-            return subprocess.call(self.command("exec", "-it", *where, "sybline", *arguments))  # noqa: S603 - as above
+            return subprocess.call(self.command("exec", "-it", *where, *words))  # noqa: S603 - as above
         mark = f"KUBECTL_SYBLINE={secrets.token_hex(8)}"
-        command = self.command("exec", "-i", *where, "env", mark, "sybline", *arguments)
+        # With -i, kubectl drains standard input, which may be that of the caller's loop.
+        reads_input = any(word.rpartition("=")[2] in _STANDARD_INPUT for word in words)
+        command = self.command("exec", *["-i"] * reads_input, *where, "env", mark, *words)
         # In a session of its own, kubectl outlives Ctrl-C, and prints what the command writes until it has ended.
         with subprocess.Popen(command, start_new_session=True) as process:  # noqa: S603 - as above
             try:
@@ -121,20 +137,20 @@ class Cluster:
         return "--selector=" + ",".join(f"{key}={value}" for key, value in self.names.selector.items())
 
     def choose_member(self) -> str:
-        """Return a ready member's pod, or else a running one, or raise PluginError."""
+        """Return a ready member's pod, or else a running one, or raise PluginError. The leader comes last."""
         states = [
-            (not is_ready(pod), pod["metadata"]["name"])
+            (not is_ready(pod), pod["metadata"]["name"] == self.status.get("leader"), pod["metadata"]["name"])
             for pod in self.kubectl.list_all("pods", self.selector)
             for each in pod.get("status", {}).get("containerStatuses", ())
             if each["name"] == BROKER and "running" in each["state"] and "deletionTimestamp" not in pod["metadata"]
         ]
         if not states:
             raise PluginError(f"no member of {self.names.cluster} runs: {self.status.get('phase', 'it has no status')}")
-        return str(min(states)[1])
+        return str(min(states)[-1])
 
     def run_in(self, pod: str, *command: str) -> str:
         """Return the output of a command in a member's container, or raise PluginError."""
-        return self.kubectl.run("exec", pod, f"--container={BROKER}", "--", *command)
+        return self.kubectl.run("exec", pod, f"--container={BROKER}", "--", *IN_TURN, *command)
 
 
 def is_ready(pod: Json) -> bool:

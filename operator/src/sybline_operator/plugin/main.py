@@ -1,7 +1,8 @@
-"""The entry point `kubectl-sybline`. It passes every command that is not its own to `sybline` in a member's pod."""
+"""The entry point `kubectl-sybline`. It passes every command that is not its own to the command line, `sybline`."""
 
 import argparse
 import base64
+import json
 import signal
 import subprocess
 import sys
@@ -10,30 +11,34 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from sybline.cli.main import main as run_command_line
 from sybline.util.text import escape_controls
-from sybline_operator.plugin.kubectl import BROKER, CALL_S, Cluster, Kubectl, PluginError
-from sybline_operator.plugin.overview import describe_cluster
+from sybline_operator.plugin.kubectl import BROKER, IN_TURN, Cluster, Kubectl, PluginError
+from sybline_operator.plugin.overview import build_document, describe_cluster
 from sybline_operator.plugin.report import write_report
+from sybline_operator.plugin.tunnel import Tunnel
 
 _USAGE: Final = """\
 usage: kubectl sybline CLUSTER COMMAND... [-n NAMESPACE] [--context NAME] [--kubeconfig FILE]
 
 commands:
-  status                   members, conditions, certificates, the last backup and troubled queues
+  status [--json]          members, conditions, certificates, the last backup and troubled queues
   console [--port PORT]    forward the console's port, and print its address and the login
   report [--file FILE]     write an archive for a bug report, without secrets and message bodies
   backup list|verify|delete|prune|pin|unpin
                            run with the store's credentials, also while the cluster is down
-  any other                run that `sybline` command in a member's pod, as the administrator
+  any other                run that `sybline` command on this machine, as the administrator
 
 examples:
   kubectl sybline orders queues list
-  kubectl sybline orders definitions apply - < definitions.yaml
+  kubectl sybline orders definitions apply definitions.yaml
   kubectl sybline orders queues --help
 """
 _IDENTITY_FLAGS: Final = ("--as", "--as-group", "--as-uid", "--token")  # `--user` and `--server` belong to `sybline`.
 _KUBECTL_FLAGS: Final = ("-n", "--namespace", "--context", "--kubeconfig", "--cluster", *_IDENTITY_FLAGS)
 _STORE_COMMANDS: Final = ("list", "verify", "delete", "prune", "pin", "unpin")
+# These are about a member's own program and files.
+_POD_COMMANDS: Final = ("version", "--version", "config", "healthcheck", "log", "recover", "reset-admin")
 _CONSOLE_PORT: Final = 8080
 _CONSOLE_START_S: Final = 180
 _POLL_S: Final = 1.0
@@ -49,7 +54,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):  # Like Ctrl-C, they must end what was started in the cluster.
         signal.signal(number, signal.default_int_handler)
     try:
-        return _run(Cluster.find(Kubectl(flags), words[0]), words[1], words[2:])
+        cluster = Cluster.find(Kubectl(flags), words[0])
+        with Tunnel(cluster) as tunnel:
+            return _run(cluster, tunnel, words[1], words[2:])
     except PluginError as error:
         print(f"kubectl sybline: {escape_controls(str(error))}", file=sys.stderr)
         return 1
@@ -76,18 +83,22 @@ def split_flags(arguments: Sequence[str]) -> tuple[list[str], list[str]]:
     return flags, words
 
 
-def _run(cluster: Cluster, command: str, rest: list[str]) -> int:
+def _run(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int:
     parser = argparse.ArgumentParser(prog=f"kubectl sybline {cluster.names.cluster} {command}", allow_abbrev=False)
     if command == "status":
-        parser.parse_args(rest)
-        print(escape_controls(describe_cluster(cluster), is_multiline=True))
+        parser.add_argument("-o", "--output", choices=("table", "json"), default="table", help="default: table")
+        parser.add_argument("--json", dest="output", action="store_const", const="json", help="same as --output json")
+        if parser.parse_args(rest).output == "json":
+            print(json.dumps(build_document(cluster, tunnel), indent=2))
+        else:
+            print(escape_controls(describe_cluster(cluster, tunnel), is_multiline=True))
         return 0
     if command == "console":
         parser.add_argument("--port", type=int, default=_CONSOLE_PORT, help="local port (default: %(default)s)")
-        return _forward_console(cluster, parser.parse_args(rest).port)
+        return _forward_console(cluster, tunnel, parser.parse_args(rest).port)
     if command == "report":
         parser.add_argument("--file", type=Path, help="the archive (default: sybline-CLUSTER-TIME.tar.gz)")
-        print(write_report(cluster, parser.parse_args(rest).file))
+        print(write_report(cluster, tunnel, parser.parse_args(rest).file))
         return 0
     if command == "backup" and rest and rest[0] in _STORE_COMMANDS:
         try:
@@ -97,28 +108,50 @@ def _run(cluster: Cluster, command: str, rest: list[str]) -> int:
         return run_with_store(cluster, rest[0], rest[1:])
     if command == "backup" and rest in ([], ["create"]):
         raise PluginError(f"create a SyblineBackup to take a backup, or name a command: {', '.join(_STORE_COMMANDS)}")
-    return cluster.kubectl.attach(cluster.choose_member(), BROKER, [command, *rest])
+    return _run_sybline(cluster, tunnel, command, rest)
+
+
+def _run_sybline(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int:
+    if command in _POD_COMMANDS:
+        return cluster.kubectl.attach(cluster.choose_member(), BROKER, [*IN_TURN, "sybline", command, *rest])
+    if command in ("login", "logout"):  # They would act on another cluster's saved login.
+        raise PluginError(f"the plugin needs no login; for one on this machine, run `sybline {command}`")
+    if (status := run_command_line([command, *rest], reach_member=tunnel.open)) and tunnel.failure:
+        print(f"kubectl sybline: {escape_controls(tunnel.failure)}", file=sys.stderr)
+    return status
 
 
 def _wait_for_deployment(kubectl: Kubectl, name: str) -> None:
-    """Wait until a Deployment exists and is available. `wait --for=create` would need kubectl 1.31."""
+    """Wait until a Deployment exists and is available. `kubectl wait` would need version 1.31 for the first."""
     ends_s = time.monotonic() + _CONSOLE_START_S
-    while not kubectl.run("get", "deployment", name, "--ignore-not-found", "--output=name"):
+    available = "--output=jsonpath={.status.availableReplicas}"
+    while kubectl.run("get", "deployment", name, "--ignore-not-found", available) in ("", "0"):
         if time.monotonic() >= ends_s:
-            raise PluginError(f"the operator has not created the Deployment {name} within {_CONSOLE_START_S} s")
+            raise PluginError(f"the Deployment {name} is not available after {_CONSOLE_START_S} s")
         time.sleep(_POLL_S)
-    arguments = ("--for=condition=Available", f"deployment/{name}", f"--timeout={_CONSOLE_START_S}s")
-    kubectl.run("wait", *arguments, timeout_s=_CONSOLE_START_S + CALL_S)
 
 
-def _forward_console(cluster: Cluster, port: int) -> int:
+def _read_login(cluster: Cluster, tunnel: Tunnel) -> tuple[str, str]:
+    """Return the administrator's name and password. A user may have the permission for only one of the two ways."""
+    try:
+        data = cluster.kubectl.get("secret", cluster.names.admin_secret).get("data", {})
+    except PluginError as denied:
+        try:
+            member = tunnel.open()
+        except PluginError as error:
+            raise PluginError(f"{denied}; and from a member: {error}") from error
+        return member.user, member.password
+    user, password = (base64.b64decode(data.get(key, "")).decode(errors="replace") for key in ("username", "password"))
+    return user.strip(), password.strip()
+
+
+def _forward_console(cluster: Cluster, tunnel: Tunnel, port: int) -> int:
     kubectl, names, spec = cluster.kubectl, cluster.names, cluster.body["spec"]
     if spec.get("hibernate"):
         raise PluginError(f"{names.cluster} has spec.hibernate, which stops its console")
     if not spec.get("console", {}).get("enabled"):
         raise PluginError(f"the console of {names.cluster} is off: set spec.console.enabled to true")
-    data = kubectl.get("secret", names.admin_secret).get("data", {})
-    user, password = (base64.b64decode(data.get(key, "")).decode(errors="replace") for key in ("username", "password"))
+    user, password = _read_login(cluster, tunnel)
     _wait_for_deployment(kubectl, names.console)
     command = kubectl.command("port-forward", f"service/{names.console}", f"{port}:http")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:  # noqa: S603 - the user's own kubectl
@@ -128,7 +161,7 @@ def _forward_console(cluster: Cluster, port: int) -> int:
             for line in process.stdout:
                 if line.startswith("Forwarding from") and not is_announced:
                     is_announced, bound = True, line.split()[2].rpartition(":")[2]
-                    text = f"console:  http://localhost:{bound}\nuser:     {user.strip()}\npassword: {password.strip()}"
+                    text = f"console:  http://localhost:{bound}\nuser:     {user}\npassword: {password}"
                     print(escape_controls(text, is_multiline=True), flush=True)
         except KeyboardInterrupt:
             return 0

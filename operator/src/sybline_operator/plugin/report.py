@@ -8,18 +8,21 @@ import json
 import re
 import tarfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import redirect_stderr, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from sybline.cli.main import main as run_command_line
 from sybline_operator.json_object import Json
 from sybline_operator.names import GROUP, HTTP_PORT, OPERATOR_LABELS, PART_OF_LABEL
 from sybline_operator.plugin.kubectl import BROKER, Cluster, PluginError
+from sybline_operator.plugin.tunnel import Tunnel
 
 REDACTED: Final = "(redacted)"
-_AT_ONCE: Final = 2  # Each command in a pod takes memory from its member.
+_AT_ONCE: Final = 2
 _LOG_FLAGS: Final = ("--tail=10000", "--limit-bytes=10000000")
 _OWNED: Final = ("statefulsets", "persistentvolumeclaims", "services", "jobs", "cronjobs", "poddisruptionbudgets")
 _DECLARED: Final = ("queues", "users", "vhosts", "exchanges", "bindings", "policies", "backups")
@@ -41,7 +44,7 @@ sys.stdout.buffer.write(member.getresponse().read())
 _Part = tuple[str, Callable[[], str]]  # A file's name, and what returns its text.
 
 
-def write_report(cluster: Cluster, file: Path | None) -> str:
+def write_report(cluster: Cluster, tunnel: Tunnel, file: Path | None) -> str:
     """Write the archive and return a line for the user. A part that cannot be read is listed in `errors.txt`.
 
     Raises:
@@ -59,6 +62,8 @@ def write_report(cluster: Cluster, file: Path | None) -> str:
 
     with ThreadPoolExecutor(_AT_ONCE) as threads:
         texts = dict(threads.map(read, list(_list_parts(cluster))))
+    for command in _COMMANDS:  # Not in threads, because they print.
+        texts.update([read((f"commands/{'-'.join(command)}.txt", partial(_capture, tunnel, command)))])
     try:
         with tarfile.open(file, "x:gz") as archive:
             for name, text in {**texts, "errors.txt": "".join(sorted(errors))}.items():
@@ -86,9 +91,16 @@ def _list_parts(cluster: Cluster) -> Iterator[_Part]:
     yield from _list_operator_parts(cluster)
     for pod in pods:
         yield from _list_pod_parts(cluster, pod)
-    for command in _COMMANDS:
-        run = partial(lambda command: cluster.run_in(cluster.choose_member(), "sybline", *command), command)
-        yield f"commands/{'-'.join(command)}.txt", run
+
+
+def _capture(tunnel: Tunnel, command: Sequence[str]) -> str:
+    with redirect_stdout(io.StringIO()) as output, redirect_stderr(io.StringIO()) as errors:
+        status = run_command_line(command, reach_member=tunnel.open)
+    if status > 128:  # A signal has stopped it.
+        raise KeyboardInterrupt
+    if status:
+        raise PluginError(tunnel.failure or errors.getvalue().strip())
+    return output.getvalue()
 
 
 def _list_pod_parts(cluster: Cluster, pod: Json) -> Iterator[_Part]:

@@ -41,7 +41,7 @@ def run_with_store(cluster: Cluster, command: str, arguments: Sequence[str]) -> 
     pod = kubectl.run("create", "--filename=-", "--output=jsonpath={.metadata.name}", text=json.dumps(body))
     try:
         _await_start(kubectl, pod)
-        return kubectl.attach(pod, VERIFY, ["backup", command, *flags, *arguments])
+        return kubectl.attach(pod, VERIFY, ["sybline", "backup", command, *flags, *arguments])
     finally:
         with suppress(PluginError):  # The pod ends at its deadline, and the command's result matters more.
             kubectl.run("delete", "pod", pod, "--wait=false")

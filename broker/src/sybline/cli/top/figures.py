@@ -33,6 +33,7 @@ class ClusterStatistics(NamedTuple):
     queue_columns: tuple[str, ...]  # QUEUE_COLUMNS, with VHOST if there are several virtual hosts, and HELD BY
     queues: Rows  # those with trouble first, then the fullest
     members: Rows  # as MEMBER_COLUMNS; empty if the user lacks the permission
+    vhosts: Sequence[str] = ()
 
 
 class _QueueRow(NamedTuple):
@@ -90,7 +91,7 @@ class ClusterPoller:
             headline += f", {troubled:,} with trouble"
         if membership.leader:
             headline += f", leader {membership.leader}"
-        return ClusterStatistics(headline, columns, rows, _member_rows(membership))
+        return ClusterStatistics(headline, columns, rows, _member_rows(membership), list(listings))
 
     async def close(self) -> None:
         """End the session and the connection."""
@@ -188,8 +189,8 @@ def _member_rows(membership: admin_pb2.Membership) -> Rows:
     ]
 
 
-async def print_once(watcher: ClusterPoller) -> None:
-    """Print all tables once, for a pipe or a file. It polls twice to compute the rates.
+async def measure(watcher: ClusterPoller) -> ClusterStatistics:
+    """Poll twice to compute the rates, and close the poller.
 
     Raises:
         CommandFailed: a poll failed.
@@ -197,11 +198,16 @@ async def print_once(watcher: ClusterPoller) -> None:
     try:
         await watcher.poll()
         await asyncio.sleep(EVERY_S)
-        figures = await watcher.poll()
+        return await watcher.poll()
     except UnavailableError as error:
         raise CommandFailed(str(error)) from error
     finally:
         await watcher.close()
+
+
+async def print_once(watcher: ClusterPoller) -> None:
+    """Print all tables once, for a pipe or a file, or raise CommandFailed."""
+    figures = await measure(watcher)
     print(figures.headline)
     for columns, rows in ((figures.queue_columns, figures.queues), (MEMBER_COLUMNS, figures.members)):
         if rows:
