@@ -156,6 +156,29 @@ async def test_unreachable_outdated_or_missing_cluster_is_reported_in_the_queue_
     assert (world.reason(path), world.machine.vhost(0).queue_names()) == ("ClusterNotFound", [QUEUE])
 
 
+async def test_applied_resources_stay_ready_during_a_hibernation_and_changes_wait_for_its_end(world: World) -> None:
+    def ready() -> list[tuple[str, str]]:
+        return [(world.status(path)["conditions"][0]["status"], world.reason(path)) for path in paths]
+
+    tenants = [{"namespace": "shop", "prefix": "shop."}]
+    world.put_secret("gone", "a long enough password")
+    broken = world.user("broken", passwordFrom={"name": "gone", "key": "password"})
+    paths = [world.queue("orders"), world.user("billing"), world.queue("edited"), broken]
+    await world.settle()
+    del world.kube.objects[world.secret_path("gone")]
+    await world.settle()
+    world.set_cluster(tenants=tenants, hibernate=True)
+    world.queue("edited", maxMessages=5)
+    paths.append(world.queue("new"))
+    await world.settle()
+    asleep, waiting, missing = ("True", "Hibernated"), ("False", "ClusterUnreachable"), ("False", "PasswordMissing")
+    assert ready() == [asleep, asleep, waiting, missing, waiting]
+    await world.assert_at_rest()
+    world.set_cluster(tenants=tenants)
+    await world.settle()
+    assert ready() == [("True", "Applied")] * 3 + [missing, ("True", "Applied")]
+
+
 async def test_tenant_may_use_only_its_name_prefixes_and_revoking_a_prefix_removes_matching_bindings(
     world: World,
 ) -> None:

@@ -173,10 +173,15 @@ class _Reconcile:
         resources = self._list_resources()
         reporter = Reporter(self._api, self._now, len(resources))
         ends_s = self._index.clock() + limits.TOPOLOGY_RETRY_S
+        is_asleep = self._cluster is not None and self._cluster["spec"].get("hibernate")
         for resource in resources:
             if self._index.clock() >= ends_s:
                 return 0.0  # The cluster may be back before all resources say that it is away.
-            reporter.report(resource, Outcome(), self._check_scope(resource) or error)
+            forbidden = self._check_scope(resource)
+            if is_asleep and resource.was_applied and forbidden is None:
+                reporter.report_hibernation(resource)
+            else:
+                reporter.report(resource, Outcome(), forbidden or error)
         if error.reason is Reason.CLUSTER_NOT_FOUND:
             existing = {each.owned for each in resources}
             self._index.prune(self._key, listed=existing, owned=(), before_s=self._began_s)

@@ -29,6 +29,7 @@ class Reason(StrEnum):
     """The reasons of the condition Ready, which docs/reference/operator.md explains."""
 
     APPLIED = "Applied"
+    HIBERNATED = "Hibernated"
     CLUSTER_NOT_FOUND = "ClusterNotFound"
     CLUSTER_UNREACHABLE = "ClusterUnreachable"
     CLUSTER_PAUSED = "ClusterPaused"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from http import HTTPStatus
+from typing import Final
 
 import structlog
 
@@ -18,6 +19,8 @@ from sybline_operator.topology.queues import COUNTS
 from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, NotReady, Reason, Resource
 
 log = structlog.get_logger(__name__)
+# With these reasons, an applied resource has no known problem of its own.
+_SOUND: Final = (Reason.APPLIED, Reason.HIBERNATED, Reason.CLUSTER_UNREACHABLE, Reason.CLUSTER_PAUSED)
 
 
 class Reporter:
@@ -63,13 +66,22 @@ class Reporter:
             self.record_event(resource.body, "Warning", problem.reason, str(problem))
         return True
 
+    def report_hibernation(self, resource: Resource) -> None:
+        """Report an applied, unchanged resource of a hibernating cluster as ready, unless it had a problem before.
+
+        Raises:
+            ApiError: the API server does not respond.
+        """
+        if _ready_condition(resource).get("reason") in _SOUND:
+            self.report(resource, Outcome(), ClusterUnavailable(Reason.HIBERNATED, "the cluster has spec.hibernate"))
+
     def _build_status(self, resource: Resource, outcome: Outcome, problem: NotReady | None) -> Json:
         generation, reason = resource.metadata["generation"], problem.reason if problem else Reason.APPLIED
         conditions = resource_conditions(
             resource.body,
             str(reason),
             str(problem or ""),
-            is_ready=not problem,
+            is_ready=reason in (Reason.APPLIED, Reason.HIBERNATED),
             is_stalled=problem is not None and self._is_stalled(resource, problem),
             now=self._now(),
         )
