@@ -75,11 +75,10 @@ def test_unapplied_storage_size_increase_can_be_reverted_but_not_below_the_actua
     assert told(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_storage_class_may_change_but_not_be_removed(api: KubernetesApi, names: Names) -> None:
+def test_storage_class_may_change_and_be_removed(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, storage={"className": "slow"}))
     api.apply(cluster(names, storage={"className": "fast"}))
-    with pytest.raises(ApiError, match="name that class"):
-        api.apply(cluster(names, storage={"size": "10Gi"}))
+    assert "className" not in api.apply(cluster(names, storage={"size": "10Gi"}))["spec"]["storage"]
 
 
 def test_pepper_in_spec_config_is_rejected_until_moved_to_a_secret(api: KubernetesApi, names: Names) -> None:

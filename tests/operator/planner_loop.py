@@ -1,9 +1,11 @@
 """Runs the planner on a model of a cluster, one step after the other."""
 
+from dataclasses import replace
+
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.steps import Step
-from sybline_operator.planning.storage_class import moving_to_status
+from sybline_operator.planning.storage_class import moving_to_status, needs_trial
 from tests.operator.world import NAMES, World
 
 ROUNDS_MAX = 400
@@ -13,6 +15,7 @@ def _plan(world: World, goal: Goal) -> Plan:
     world.wanted_template, world.wanted_class = goal.template_hash, goal.storage_class
     world.pass_time()
     seen = world.observe()
+    seen = replace(seen, trial=world.run_trial(is_needed=needs_trial(goal, seen)))
     world.is_moving = moving_to_status(goal, seen) is not None
     return make_plan(goal, seen)
 

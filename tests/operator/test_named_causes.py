@@ -33,8 +33,8 @@ def test_a_missing_secret_with_certificates_is_reported_and_no_pod_starts_withou
     kube.objects[CLUSTER]["spec"] = {"tls": {"mode": "Secret", "secretName": "orders-certificate"}}
     settle(kube)
     column, ready = shown(kube)
-    assert column.startswith("the Secret orders-certificate does not exist")
-    assert ready.startswith("CertificateMissing: the Secret orders-certificate does not exist")
+    assert column.startswith("spec.tls.secretName: the Secret orders-certificate does not exist")
+    assert ready.startswith("CertificateMissing: spec.tls.secretName: the Secret orders-certificate does not exist")
     assert WORKLOAD not in kube.objects
 
 

@@ -21,6 +21,7 @@ from sybline_operator.planning.observation import (
     ObservedPod,
     ObservedRecovery,
     ObservedStatefulSet,
+    ObservedTrial,
     RecordedMember,
     StopVerdict,
 )
@@ -77,7 +78,7 @@ class Claim:
     uid: int
     asked_gib: int
     has_gib: int
-    storage_class: str = ""
+    storage_class: str = ""  # "": the default
 
 
 @dataclass
@@ -111,6 +112,8 @@ class World:
     template_class: str | None = None  # of new claims
     wanted_class: str | None = None
     is_moving: bool = False  # as the status has it
+    trial: tuple[str | None, int] | None = None  # its class, and the rounds since it began
+    volumes_max: int = 100  # of the wanted class, as a quota says
     doomed: set[int] = field(default_factory=set)  # ordinals whose claims go with their pods
     may_grow: bool = True  # the storage class allows it
     workloads: int = 0  # how many StatefulSets there were
@@ -267,6 +270,18 @@ class World:
             self.pods.clear()
 
     # --- what the operator sees and does ---
+    def run_trial(self, *, is_needed: bool) -> ObservedTrial:
+        """Begin, continue or end the trial of the wanted class."""
+        if not is_needed or self.trial is None or self.trial[0] != self.wanted_class:
+            self.trial = (self.wanted_class, 0) if is_needed else None
+            return ObservedTrial()
+        self.trial = (self.wanted_class, self.trial[1] + 1)
+        if sum(claim.storage_class == self.wanted_class for claim in self.claims.values()) >= self.volumes_max:
+            return ObservedTrial(failure="exceeded quota")
+        if self.wanted_class == NO_CLASS:
+            return ObservedTrial(failure="no such class")
+        return ObservedTrial(has_passed=self.trial[1] >= CATCH_UP_ROUNDS)
+
     def observe(self) -> ObservedCluster:
         membership = None
         if self.has_quorum and self.leader:
@@ -282,6 +297,7 @@ class World:
                 f"{self.template_gib}Gi",
                 str(self.workloads),
                 storage_class=self.template_class,
+                is_class_named=self.template_class is not None,
             )
         seen = ObservedCluster(
             names=NAMES,
@@ -334,6 +350,7 @@ class World:
             claim.has_gib * GIB,
             claim.storage_class != NO_CLASS,
             storage_class=claim.storage_class,
+            is_class_named=bool(claim.storage_class),
             deleting=ordinal in self.doomed,
             refused="" if self.may_grow else "not allowed",
         )

@@ -85,8 +85,6 @@ spec:
                 all the same
             - rule: (self.tls.mode == 'Disabled') == (oldSelf.tls.mode == 'Disabled')
               message: TLS cannot be switched on or off later, because members could not talk to each other meanwhile
-            - rule: has(self.storage.className) || !has(oldSelf.storage.className)
-              message: storage.className cannot be removed; to move the disks to the default class, name that class
             properties:
               replicas:
                 description: Number of members. Three members tolerate the loss of one, five members the loss of two.
@@ -198,7 +196,8 @@ spec:
                     maxLength: 32
                   className:
                     description: StorageClass of the volumes. Defaults to the default StorageClass. After a change, the members'
-                      disks are replaced one at a time, when `restarts` allows it. That needs three members.
+                      disks are replaced one at a time, when `restarts` allows it and a trial claim works. That needs three
+                      members. Removing the field moves no disk.
                     type: string
                   retention:
                     description: Retention policy of the volume claims. They are retained by default, because they hold the
@@ -1972,6 +1971,9 @@ spec:
                       message:
                         description: Why it failed.
                         type: string
+                      store:
+                        description: Digest of the spec.backup.s3 that it used.
+                        type: string
                   lastVerification:
                     description: The last run of spec.backup.verifySchedule.
                     type: object
@@ -1985,6 +1987,9 @@ spec:
                         type: string
                       message:
                         description: Why it failed. Empty if it succeeded.
+                        type: string
+                      store:
+                        description: Digest of the spec.backup.s3 that it used.
                         type: string
               restoredFrom:
                 description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.

@@ -25,6 +25,8 @@ DEFINITIONS_ANNOTATION: Final = "sybline.io/definitions"  # digest of the file w
 LEFT_ANNOTATION: Final = "sybline.io/left"
 APPROVE_ANNOTATION: Final = "sybline.io/approve-restart"  # the template hash that may be rolled out
 RESTORE_ANNOTATION: Final = "sybline.io/restoring"  # on a claim that a restore has not filled yet
+NAMED_CLASS_ANNOTATION: Final = "sybline.io/named-class"  # on a claim whose class came from spec.storage.className
+STORE_ANNOTATION: Final = "sybline.io/store"  # on a Job: digest of the spec.backup.s3 that it uses
 RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status.recovery
 RESET_ADMIN_ANNOTATION: Final = "sybline.io/reset-admin"  # any value other than status.adminReset
 
@@ -151,6 +153,11 @@ class Names:
     @property
     def restore_job(self) -> str:
         return f"{self.cluster}-restore"
+
+    @property
+    def trial(self) -> str:
+        """Return the name of the claim and the Job that test a storage class."""
+        return f"{self.cluster}-trial"
 
     @property
     def backup_cron_job(self) -> str:

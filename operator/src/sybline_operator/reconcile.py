@@ -35,6 +35,7 @@ from sybline_operator.cluster.observe import observe
 from sybline_operator.cluster.pod_monitor import reconcile_pod_monitor
 from sybline_operator.cluster.restore import Restore
 from sybline_operator.cluster.services import apply_services
+from sybline_operator.cluster.storage_trial import reconcile_trial
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
@@ -62,7 +63,7 @@ from sybline_operator.planning.steps import (
     RestartPod,
     Step,
 )
-from sybline_operator.planning.storage_class import moving_to_status
+from sybline_operator.planning.storage_class import moving_to_status, needs_trial
 from sybline_operator.resource.parsing import SpecError, check_references, parse_minimal_spec, parse_spec
 from sybline_operator.resource.spec import AdminLoginValue, ClusterSpec
 from sybline_operator.status import (
@@ -211,6 +212,7 @@ class _Reconcile:
             self._patch_status_early({"leader": seen.leader})
         goal, pending = self._goal(seen)
         if self._may_act:
+            seen = self._try_storage_class(goal, seen)
             self._patch_status_early({"movingToStorageClass": moving_to_status(goal, seen)})
             seen = self._reset_admin(seen)
             missing = list(dict.fromkeys(self._ensure_pod_prerequisites(seen)))
@@ -265,6 +267,10 @@ class _Reconcile:
             self._certain.discard(Refusal.LOGIN_REFUSED)
             return replace(seen, locked_out=resetting)
         return seen
+
+    def _try_storage_class(self, goal: Goal, seen: ObservedCluster) -> ObservedCluster:
+        wanted, now = self._as_rolled_out(seen), self._context.now()
+        return replace(seen, trial=reconcile_trial(self._api, wanted, now, is_needed=needs_trial(goal, seen)))
 
     def _restore(self, plan: Plan, seen: ObservedCluster) -> Plan:
         restore = Restore(

@@ -86,7 +86,7 @@ def build_cluster_status(
     """
     membership = seen.membership
     ready = seen.serving_count
-    news = last_error or plan.waiting
+    news = last_error or plan.waiting or plan.notice
     amqp_port = None if seen.workload is None else amqp_port_of(seen.workload.template)
     if plan.refusal is Refusal.RESTART_WAITS and pending is not None:
         news = pending.waits_for()
@@ -158,10 +158,9 @@ def ready_condition(facts: list[Condition]) -> Condition:
         return Condition("Ready", False, amiss[0].reason, amiss[0].message)
     if _hibernates(reported):
         return Condition("Ready", True, HIBERNATED, "spec.hibernate is set, and all pods have stopped")
-    if (
-        reported["Progressing"].reason == Refusal.RESTART_WAITS
-    ):  # the user chose to wait, but the spec is not yet applied
-        return Condition("Ready", True, Refusal.RESTART_WAITS, reported["Progressing"].message)
+    progress = reported["Progressing"]
+    if progress.reason in (Refusal.RESTART_WAITS, Refusal.OLD_DISKS_RETAINED):  # the rest is the user's choice
+        return Condition("Ready", True, progress.reason, progress.message)
     return Condition("Ready", True, "AsWanted")
 
 
@@ -291,7 +290,8 @@ def _phase(seen: ObservedCluster, plan: Plan, goal: Goal, last_error: str, done:
     if goal.hibernate:
         return HIBERNATED
     serving = f"{seen.serving_count} of {goal.replicas} members serve"
-    return f"{serving}; a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else serving
+    notice = "a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else plan.notice
+    return _truncate(f"{serving}; {notice}") if notice else serving
 
 
 def _conditions(

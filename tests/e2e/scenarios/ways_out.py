@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tests.e2e.crash_workflows import class_of, make_class
+from tests.e2e.declared import Team
 from tests.e2e.images import ROOT
 from tests.e2e.installation import create_namespace, delete_namespace, upgrade_operator
 from tests.e2e.kube import COMMAND_S, Kube, run, wait_for
@@ -54,13 +55,19 @@ def reset_and_hibernate(life: Life) -> None:
     assert "reset-admin" not in life.kube.secret(f"{life.name}-peer")
     wait_for("commands use the new login", lambda: "rescue" in life.sybline("whoami"), deadline_s=SETTLED_S)
     assert '"admin.reset_file"' in "".join(life.kube.kubectl("logs", name) for name in before)
+    team = Team(life, life.kube)
+    team.queue("sleeping", onDelete="Delete")
+    team.wait_ready("sybq/sleeping")
     life.patch({"hibernate": True})
     wait_for("it hibernates", lambda: life.condition("Hibernated") == "True", deadline_s=GONE_S)
     assert (life.pods(), life.condition("Ready")) == ({}, "True")
+    team.wait_reason("sybq/sleeping", "Hibernated")
+    team.wait_ready("sybq/sleeping")
     life.kube.patch("secret", secret, {"stringData": earlier})
     life.patch({"hibernate": False})
     life.settle(3)
     assert ids(life) == members
+    life.kube.kubectl("delete", "sybq/sleeping")
 
 
 def reset(life: Life) -> None:
@@ -75,22 +82,18 @@ def reset(life: Life) -> None:
 
 
 def change_class(life: Life) -> None:
-    """Move to a mistyped class, correct it, and move back to the first class after an approval."""
+    """Move to a class that is created late, and move back to the first class after an approval."""
 
     def classes() -> list[str]:
-        return sorted(claim["spec"]["storageClassName"] for claim in claims(life).values())
+        found = claims(life)
+        names = (f"data-{life.name}-{ordinal}" for ordinal in range(3))
+        return [found[name]["spec"]["storageClassName"] for name in names if name in found]
 
     first, other = classes()[0], class_of(life.kube)
+    life.patch({"storage": {"className": other}})
+    wait_for("it stalls", lambda: reason_in(life.status(), "Stalled") == "DiskCannotMove", deadline_s=SETTLED_S)
     make_class(life.kube)
     try:
-        life.patch({"storage": {"className": "mistyped"}})
-        wait_for(
-            "the class is missed",
-            lambda: "'mistyped'" in life.status()["phase"] and "no disk" in life.status()["phase"],
-            deadline_s=SETTLED_S,
-        )
-        assert classes().count(first) == 2
-        life.patch({"storage": {"className": other}})
         wait_for("all disks have moved", lambda: classes() == [other] * 3, deadline_s=2 * SETTLED_S)
         life.settle(3)
         life.patch({"storage": {"className": first}, "restarts": {"policy": "Approval"}})
@@ -99,8 +102,9 @@ def change_class(life: Life) -> None:
         approval = f"sybline.io/approve-restart={life.status()['pendingRestart']['approveWith']}"
         life.kube.kubectl("annotate", "--overwrite", "syb", life.name, approval)
         wait_for("all disks are back", lambda: classes() == [first] * 3, deadline_s=2 * SETTLED_S)
-        life.patch({"restarts": {"policy": "Automatic"}})
+        life.patch({"storage": {"className": None}, "restarts": {"policy": "Automatic"}})
         life.settle(3)
+        assert f"{life.name}-trial" not in claims(life)
     finally:
         run(["kubectl", "delete", "storageclass", other])
 

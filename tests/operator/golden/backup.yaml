@@ -431,6 +431,7 @@ spec:
   jobTemplate:
     metadata:
       annotations:
+        sybline.io/store: fa6952cc249a008b
         sybline.io/template: 5adb3a833c7114a6
       labels:
         app.kubernetes.io/component: broker

@@ -210,7 +210,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    sybline.io/left: 1-2d562fd051376205
+    sybline.io/left: 1-cf72c63ee95f8950
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/managed-by: sybline-operator
@@ -483,6 +483,8 @@ spec:
     type: OnDelete
   volumeClaimTemplates:
   - metadata:
+      annotations:
+        sybline.io/named-class: 'true'
       name: data
     spec:
       accessModes:
@@ -583,6 +585,7 @@ spec:
   jobTemplate:
     metadata:
       annotations:
+        sybline.io/store: 2bd869ffa2330889
         sybline.io/template: a81c9ee5d2d5e2bf
       labels:
         app.kubernetes.io/component: broker
@@ -737,6 +740,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   annotations:
+    sybline.io/named-class: 'true'
     sybline.io/restoring: 'true'
   labels:
     app.kubernetes.io/component: broker

@@ -8,12 +8,13 @@ import pytest
 
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.disks import pvc_template_size
-from sybline_operator.planning.observation import ObservedIntegrity
+from sybline_operator.planning.observation import ObservedIntegrity, ObservedTrial
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.restarts import PendingRestart, assess_disk_move
 from sybline_operator.planning.steps import PromoteMember, ReplaceDisk
 from sybline_operator.resource.restarts import Restarts
+from sybline_operator.status import build_cluster_status
 from tests.operator.planner_loop import settle, strive
 from tests.operator.world import NO_CLASS, World
 
@@ -57,12 +58,77 @@ def test_no_disk_is_replaced_without_an_approval() -> None:
     assert classes(world) == ["slow"] * 3
 
 
-def test_mistyped_class_costs_one_disk_and_its_correction_needs_no_approval() -> None:
+@pytest.mark.parametrize("before", ["slow", None])
+@pytest.mark.parametrize("goal", [FAST, HELD, replace(FAST, storage_size="20Gi")])
+def test_mistyped_class_changes_no_disk_or_template_and_its_revert_ends_the_trial(goal: Goal, before: str) -> None:
+    world = World("a")
+    settle(world, Goal(3, "a", storage_class=before))
+    disks = dict(world.disks)
+    plan = strive(world, replace(goal, storage_class=NO_CLASS), rounds=40)
+    assert (plan.refusal, plan.waiting.partition(":")[0]) == (Refusal.DISK_CANNOT_MOVE, "spec.storage.className")
+    assert (world.template_class, world.is_moving) == (before, False)
+    settle(world, replace(goal, storage_class=before))
+    assert (world.disks, world.trial) == (disks, None)
+
+
+def test_lost_disk_is_replaced_and_members_join_while_the_class_is_mistyped() -> None:
     world = running()
-    strive(world, replace(FAST, storage_class=NO_CLASS), rounds=40)
-    assert classes(world) == ["slow", "slow", NO_CLASS]
-    settle(world, replace(HELD, storage_class="slow"))
-    assert classes(world) == ["slow"] * 3
+    world.lose_disk(1)
+    strive(world, Goal(5, "b", storage_class=NO_CLASS), rounds=100)
+    assert (classes(world), world.fit(), world.template) == (["slow"] * 5, 5, "b")
+
+
+def test_each_disk_has_a_trial_of_its_own() -> None:
+    world = running()
+    world.volumes_max = 1
+    assert strive(world, FAST, rounds=60).refusal is Refusal.DISK_CANNOT_MOVE
+    assert (classes(world), world.fit()) == (["slow", "slow", "fast"], 3)
+    world.volumes_max = 3
+    settle(world, FAST)
+    assert (classes(world), world.trial) == (["fast"] * 3, None)
+
+
+@pytest.mark.parametrize("goal", [HELD, replace(FAST, hibernate=True)])
+def test_no_trial_claim_is_kept_while_no_disk_may_move(goal: Goal) -> None:
+    world = running()
+    strive(world, HELD, rounds=1)
+    assert world.trial is not None
+    world.replicas *= not goal.hibernate
+    strive(world, goal)
+    assert world.trial is None
+
+
+def test_removal_of_the_class_stops_a_move_and_new_disks_get_the_default() -> None:
+    world = running()
+    world.volumes_max = 1
+    strive(world, FAST, rounds=60)
+    settle(world, Goal(3, "a"))
+    assert (classes(world), world.template_class, world.is_moving) == (["slow", "slow", "fast"], None, False)
+
+
+def test_class_that_a_webhook_gave_the_statefulset_is_left_alone() -> None:
+    seen = running().observe()
+    assert make_plan(Goal(3, "a"), replace(seen, workload=replace(seen.workload, is_class_named=False))).is_done
+
+
+@pytest.mark.parametrize("corrected", ["slow", None])
+def test_new_cluster_with_a_mistyped_class_starts_after_the_correction(corrected: str | None) -> None:
+    world = World("a")
+    strive(world, replace(FAST, storage_class=NO_CLASS))
+    settle(world, replace(HELD, storage_class=corrected))
+    assert classes(world) == [corrected or ""] * 3
+
+
+def test_move_is_not_finished_while_retained_claims_have_the_old_class() -> None:
+    world = running(5)
+    settle(world, Goal(3, "a", storage_class="slow"))
+    settle(world, FAST)
+    status, _ = build_cluster_status(world.observe(), strive(world, FAST), FAST, generation=1)
+    assert status["phase"].endswith("to finish the move, delete data-orders-3, data-orders-4")
+    assert (classes(world), world.is_moving) == (["fast"] * 3 + ["slow"] * 2, True)
+    world.delete_claim(3)
+    world.delete_claim(4)
+    assert (strive(world, FAST).refusal, world.is_moving) == (None, False)
 
 
 def test_single_member_keeps_its_disk() -> None:
@@ -75,7 +141,7 @@ def test_single_member_keeps_its_disk() -> None:
 def test_no_disk_is_replaced_while_another_member_has_damaged_data() -> None:
     world = running()
     strive(world, HELD)
-    seen = world.observe()
+    seen = replace(world.observe(), trial=ObservedTrial(has_passed=True))
     assert isinstance(make_plan(FAST, seen).step, ReplaceDisk)
     first, *others = seen.members
     members = (replace(first, integrity=ObservedIntegrity(damaged_files=1)), *others)

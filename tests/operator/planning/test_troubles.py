@@ -385,6 +385,19 @@ def test_unready_member_is_reported_with_its_own_reason() -> None:
     assert trouble.text == "orders-2: it runs, but is not ready: no leader is known"
 
 
+@pytest.mark.parametrize(
+    ("trouble", "field"),
+    [
+        ("ImagePullBackOff: x", "spec.image"),
+        ("0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.", "scheduling.nodeSelector"),
+        ("logger: ImagePullBackOff: x", None),
+    ],
+)
+def test_pod_that_cannot_start_is_reported_with_the_field_to_check(trouble: str, field: str | None) -> None:
+    [found] = list_cluster_problems(with_pod(well(), 1, ready=False, running=False, trouble=trouble), 3)
+    assert field in found.text if field else found.text.endswith(trouble)
+
+
 def test_lost_node_takes_precedence_over_a_pod_that_cannot_start() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, trouble="ImagePullBackOff: x")
     seen = with_pod(seen, 2, ready=False, is_lost=True, trouble="node3 does not respond")

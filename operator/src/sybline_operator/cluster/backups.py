@@ -30,9 +30,11 @@ from sybline_operator.manifests.backup import (
     VERIFY,
     cron_job,
     on_demand_backup_job,
+    store_digest,
     verify_cron_job,
 )
 from sybline_operator.manifests.common import Wanted
+from sybline_operator.names import STORE_ANNOTATION
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import HIBERNATED, Refusal
 from sybline_operator.resource.backup import Backup
@@ -135,13 +137,11 @@ class Backups:
     def _build_report(self, jobs: Sequence[ObservedJob], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
         status = self._build_status([job for job in jobs if job.component == BACKUP], max_age_s)
         verifications = [
-            {"finishedAt": job.finished_at, "id": job.result.get("id", ""), "message": job.problem}
+            {**_outcome_status_fields(job), "id": job.result.get("id", "")}
             for job in jobs
             if job.component == VERIFY and (job.phase == "Failed" or job.result)
         ]
-        status["lastVerification"] = (
-            _most_recently_finished(verifications, self._before.get("lastVerification")) if is_verified else None
-        )
+        status["lastVerification"] = self._last_outcome(verifications, "lastVerification") if is_verified else None
         running = [job for job in jobs if job.phase == "Running" or job.is_held_open]
         failing = {job.component: job.problem for job in running if job.problem and job.phase == "Running"}
         failing |= {component: str(error) for component, error in self._rejected.items()}
@@ -153,10 +153,11 @@ class Backups:
     def _list_jobs(self) -> list[ObservedJob]:
         api, names = self._api, self._names
         found = api.list(*JOB, names.namespace, names.selector)
-        jobs = [job for job in found if job["metadata"]["name"] != names.restore_job]
+        jobs = [job for job in found if job["metadata"]["name"] not in (names.restore_job, names.trial)]
         selectors = map(names.component_selector, sorted({component_of(job) for job in jobs}))
         pods = [pod for selector in selectors for pod in api.list("v1", "Pod", names.namespace, selector)]
-        return [observe_job(api, job, pods, self._now) for job in jobs]
+        observed = (observe_job(api, job, pods, self._now) for job in jobs)
+        return [replace(job, problem=_with_field(job.problem, self._wanted.spec.backup)) for job in observed]
 
     def _apply_cron_job(self, desired: Json, jobs: Sequence[ObservedJob]) -> None:
         apply_if_changed(self._api, self._names, desired)
@@ -208,6 +209,7 @@ class Backups:
             field = "lastSuccess" if job.phase == "Completed" else "lastFailure"
             recorded = self._before.get("lastVerification" if job.component == VERIFY else field) or {}
             is_reported = recorded.get("finishedAt", "") >= job.finished_at or not (job.result or job.problem)
+            is_reported = is_reported or self._is_superseded(_outcome_status_fields(job))
             if job.is_held_open and is_reported and job.name not in awaited:
                 job.delete(self._api)
 
@@ -215,15 +217,24 @@ class Backups:
         successes = [
             {**_result_status_fields(job), "finishedAt": job.finished_at} for job in jobs if job.phase == "Completed"
         ]
-        failures = [{"finishedAt": job.finished_at, "message": job.problem} for job in jobs if job.phase == "Failed"]
+        failures = [_outcome_status_fields(job) for job in jobs if job.phase == "Failed"]
         success = _most_recently_finished([each for each in successes if each["id"]], self._before.get("lastSuccess"))
         return {
             "since": self._before.get("since", self._now),
             "lastSuccess": success,
             "lastSuccessAge": success and _format_age_in_hours(seconds_between(success["time"], self._now)),
-            "lastFailure": _most_recently_finished(failures, self._before.get("lastFailure")),
+            "lastFailure": self._last_outcome(failures, "lastFailure"),
             "maxAgeSeconds": max_age_s,
         }
+
+    def _last_outcome(self, rows: list[Json], field: str) -> Json | None:
+        rows = [*rows, *filter(None, [self._before.get(field)])]
+        return _most_recently_finished([row for row in rows if not self._is_superseded(row)], None)
+
+    def _is_superseded(self, row: Json) -> bool:
+        """Return whether this is a failure with another `spec.backup.s3`, which says nothing about the current one."""
+        backup = self._wanted.spec.backup
+        return bool(backup and row.get("message") and row.get("store") not in (None, store_digest(backup.s3)))
 
     def _backed_up_condition(self, status: Json, failing: str) -> Condition:
         success, failure, max_age_s = status["lastSuccess"], status["lastFailure"], status["maxAgeSeconds"]
@@ -250,6 +261,28 @@ def why_members_too_old_for_backups(seen: ObservedCluster) -> str:
 
 def _is_stuck_with_old_spec(job: ObservedJob, desired: Json) -> bool:
     return job.phase == "Running" and bool(job.problem) and not job.matches_template(desired)
+
+
+def _with_field(problem: str, backup: Backup | None) -> str:
+    """Prefix a Job's problem with the field whose value it quotes."""
+    if backup is None:
+        return problem
+    s3 = backup.s3
+    objects = {
+        "s3.secretName": s3.secret_name,
+        "s3.serviceAccountName": s3.service_account_name,
+        "s3.caSecretRef": s3.ca_secret_ref and s3.ca_secret_ref.name,
+        "s3.encryptionKeySecretRef": s3.encryption_key_secret_ref and s3.encryption_key_secret_ref.name,
+        "certificateSecretName": backup.certificate_secret_name,
+    }
+    # An error that names the location may also be about the endpoint or the credentials.
+    quotes = {field: f'"{name}"' for field, name in objects.items() if name} | {"s3": s3.url.rstrip("/")}
+    return next((f"spec.backup.{field}: {problem}" for field, text in quotes.items() if text in problem), problem)
+
+
+def _outcome_status_fields(job: ObservedJob) -> Json:
+    store = job.body["metadata"].get("annotations", {}).get(STORE_ANNOTATION)
+    return {"finishedAt": job.finished_at, "message": job.problem, "store": store}
 
 
 def _result_status_fields(job: ObservedJob) -> Json:

@@ -97,7 +97,8 @@ def _dispatch_step(
         case ReplaceDisk(victim):
             api.delete("v1", "PersistentVolumeClaim", names.namespace, victim.claim, uid=victim.claim_uid)
             reach_crash_point("claim-deleted")
-            why = f"it gets a new disk of the storage class {wanted.spec.storage.class_name!r}"
+            name = wanted.spec.storage.class_name
+            why = "it gets a new disk of the " + (f"storage class {name!r}" if name else "default storage class")
             return _restart_pod(RestartPod(victim.pod, victim.pod_uid, why), api, wanted, seen)
         case DeleteClaim():
             api.delete("v1", "PersistentVolumeClaim", names.namespace, step.claim, uid=step.uid)

@@ -31,7 +31,14 @@ from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
 from sybline_operator.manifests.network import read_endpoints, selects_members
 from sybline_operator.manifests.workload import is_claim_metadata_current, template_hash
-from sybline_operator.names import CLIENT_PORT, KIND, LEFT_ANNOTATION, TEMPLATE_ANNOTATION, Names
+from sybline_operator.names import (
+    CLIENT_PORT,
+    KIND,
+    LEFT_ANNOTATION,
+    NAMED_CLASS_ANNOTATION,
+    TEMPLATE_ANNOTATION,
+    Names,
+)
 from sybline_operator.planning.losses import was_client_service_opened
 from sybline_operator.planning.missing_secrets import describe_reset
 from sybline_operator.planning.observation import (
@@ -90,11 +97,7 @@ def observe(
         found = _parse_stateful_set(workload, owner_uid)
         if workload is not None and found is not None:
             is_old = not is_claim_metadata_current(found.claim_metadata, spec.common_metadata)
-            if (
-                is_old
-                or spec.storage.class_name not in (None, found.storage_class)
-                or is_greater(storage_size, found.storage_size)
-            ):
+            if is_old or found.has_other_class(spec.storage.class_name) or is_greater(storage_size, found.storage_size):
                 found = replace(found, has_old_claim_metadata=is_old, refused=_dry_run_recreation(api, workload))
         if found is not None and len(pods) < found.replicas:
             found = replace(found, create_error=_last_creation_error(api, namespace, found.uid))
@@ -154,6 +157,7 @@ def _parse_stateful_set(found: Json | None, owner_uid: str) -> ObservedStatefulS
         template_hash=template_hash(template),
         storage_size=str(claim["resources"]["requests"]["storage"]),
         storage_class=claim.get("storageClassName"),
+        is_class_named=NAMED_CLASS_ANNOTATION in claim_template["metadata"].get("annotations", {}),
         claim_metadata={key: value for key, value in claim_template["metadata"].items() if value},
         uid=found["metadata"]["uid"],
         generation=found["metadata"]["generation"],

@@ -87,8 +87,8 @@ class Restore:
     def _run_restore_job(self, claim: ObservedClaim, source: RestoreSource | None) -> Plan:
         api, names = self._api, self._names
         storage = self._wanted.spec.storage
-        has_other_class = storage.class_name not in (None, claim.storage_class)
-        if source is None or has_other_class or claim.requested_bytes < bytes_of(storage.size):
+        is_outdated = claim.has_other_class(storage.class_name) or claim.requested_bytes < bytes_of(storage.size)
+        if source is None or is_outdated:
             self._delete_job()
             api.delete(*_CLAIM, names.namespace, claim.name, uid=claim.uid)
             return Plan(waiting=f"deleting the incomplete {claim.name}, because the spec has changed")

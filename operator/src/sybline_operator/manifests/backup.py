@@ -1,4 +1,7 @@
-"""Builds the Jobs that take, verify and restore backups. Only they get the S3 credentials (ADR-0018)."""
+"""Builds the Jobs that take, verify and restore backups. Only they get the S3 credentials (ADR-0018).
+
+The Job that tests a storage class is built the same way.
+"""
 
 from datetime import timedelta
 from typing import Final
@@ -21,8 +24,16 @@ from sybline_operator.manifests.configuration import (
     PEER_DIRECTORY,
     SECRET_KEY,
 )
-from sybline_operator.manifests.workload import RESTRICTED, pepper_variables, pod_security
-from sybline_operator.names import BACKUP_KIND, CLIENT_PORT, GROUP, RESTORE_ANNOTATION, TEMPLATE_ANNOTATION, VERSION
+from sybline_operator.manifests.workload import RESTRICTED, pepper_variables, pod_security, standalone_claim
+from sybline_operator.names import (
+    BACKUP_KIND,
+    CLIENT_PORT,
+    GROUP,
+    RESTORE_ANNOTATION,
+    STORE_ANNOTATION,
+    TEMPLATE_ANNOTATION,
+    VERSION,
+)
 from sybline_operator.resource.backup import S3, Backup, RestoreSource
 from sybline_operator.resource.pod_rules import APPARMOR_PREFIX
 
@@ -31,6 +42,8 @@ CRON_JOB: Final = ("batch/v1", "CronJob")
 BACKUP: Final = "backup"  # a component, and the name of its container
 VERIFY: Final = "verify"
 RESTORE: Final = "restore"
+TRIAL: Final = "trial"
+_WRITE_FILE: Final = "import os; f = os.open('/data/trial', os.O_WRONLY | os.O_CREAT); os.write(f, b'x'); os.fsync(f)"
 _DEFAULT_REQUESTS: Final = {"cpu": "50m", "memory": "128Mi"}
 # These annotations of members name their container or their ports.
 _MEMBERS_ONLY: Final = (APPARMOR_PREFIX, "prometheus.io/", DEFAULT_CONTAINER_ANNOTATION)
@@ -46,7 +59,7 @@ _LATE_START_S: Final = 3_600  # Without a deadline, a CronJob that has missed 10
 
 def cron_job(wanted: Wanted, backup: Backup) -> Json:
     """Return the CronJob that takes backups on `spec.backup.schedule`."""
-    job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, []))
+    job = _job(wanted, wanted.names.backup_cron_job, _backup_spec(wanted, backup, []), backup.s3)
     return _cron_job(wanted, backup, job, backup.schedule, is_suspended=backup.suspend)
 
 
@@ -54,7 +67,7 @@ def verify_cron_job(wanted: Wanted, backup: Backup, *, has_backup: bool) -> Json
     """Return the CronJob that verifies the latest backup. It is suspended until a backup exists."""
     arguments = [BACKUP, VERIFY, f"--from={backup.s3.url}", f"--source-cluster={wanted.names.cluster_id}"]
     spec = _job_spec(_job_pod_template(wanted, VERIFY, backup.s3, arguments, []), backup.timeout)
-    job = _job(wanted, wanted.names.cron_job(VERIFY), spec)
+    job = _job(wanted, wanted.names.cron_job(VERIFY), spec, backup.s3)
     return _cron_job(wanted, backup, job, backup.verify_schedule, is_suspended=backup.suspend or not has_backup)
 
 
@@ -83,8 +96,8 @@ def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     """Return the Job that takes the backup for the SyblineBackup `request`, which becomes its owner."""
     about = request["metadata"]
     flags = [flag for field, flag in (("full", "--full"), ("pinned", "--pin")) if request["spec"].get(field)]
-    spec = _backup_spec(wanted, backup, flags)
-    job = _job(wanted, wanted.names.backup_job(about["uid"]), {**spec, "ttlSecondsAfterFinished": _FINISHED_JOB_S})
+    spec = {**_backup_spec(wanted, backup, flags), "ttlSecondsAfterFinished": _FINISHED_JOB_S}
+    job = _job(wanted, wanted.names.backup_job(about["uid"]), spec, backup.s3)
     owner = {"apiVersion": f"{GROUP}/{VERSION}", "kind": BACKUP_KIND, "name": about["name"], "uid": about["uid"]}
     job["metadata"]["ownerReferences"] = [{**owner, "controller": True}]
     return job
@@ -107,13 +120,25 @@ def store_pod(wanted: Wanted, s3: S3, command: str) -> tuple[Json, list[str]]:
 
 def pvc_for_restore(wanted: Wanted) -> Json:
     """Return the first member's PVC, annotated as awaiting the restore. It has no owner reference yet."""
-    storage = wanted.spec.storage
-    about = metadata(wanted, wanted.names.claim(0), annotations={RESTORE_ANNOTATION: "true"})
-    del about["ownerReferences"]
-    spec: Json = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage.size}}}
-    if storage.class_name is not None:
-        spec["storageClassName"] = storage.class_name
-    return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": about, "spec": spec}
+    claim = standalone_claim(wanted, wanted.names.claim(0), {RESTORE_ANNOTATION: "true"})
+    del claim["metadata"]["ownerReferences"]
+    return claim
+
+
+def trial_job(wanted: Wanted, claim_uid: str) -> Json:
+    """Return the Job that writes to the trial claim as a member would. The uid ties its result to that claim."""
+    template = _pod_template(wanted, TRIAL, [claim_uid], [], [])
+    template["spec"]["containers"][0]["command"] = ["python3", "-c", _WRITE_FILE]
+    _mount_data(wanted, template, wanted.names.trial)
+    # It has no deadline, so that it passes as soon as a missing class is created.
+    return _job(wanted, wanted.names.trial, {"backoffLimit": _RETRIES, "template": template})
+
+
+def _mount_data(wanted: Wanted, template: Json, claim: str) -> None:
+    pod = template["spec"]
+    pod["securityContext"] = {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"}
+    pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": claim}})
+    pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
 
 
 def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
@@ -142,11 +167,8 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
         *(f"--set={key}={value}" for key, value in settings.items()),
     ]
     template = _job_pod_template(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
-    pod = template["spec"]
-    pod["securityContext"] = {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"}
-    pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
-    pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
-    pod["containers"][0]["env"] += pepper_variables(wanted)
+    _mount_data(wanted, template, names.claim(0))
+    template["spec"]["containers"][0]["env"] += pepper_variables(wanted)
     if spec.max_state_version:
         _cap_state_version(template, spec.max_state_version)
     return _job(wanted, names.restore_job, _job_spec(template, source.timeout))
@@ -183,9 +205,15 @@ def _job_spec(template: Json, timeout: timedelta) -> Json:
     return {"backoffLimit": _RETRIES, "activeDeadlineSeconds": int(timeout.total_seconds()), "template": template}
 
 
-def _job(wanted: Wanted, name: str, spec: Json) -> Json:
+def store_digest(s3: S3) -> str:
+    """Return what identifies a value of `spec.backup.s3`, so that a failure is not blamed on a later value."""
+    return digest(s3.model_dump(exclude_defaults=True))
+
+
+def _job(wanted: Wanted, name: str, spec: Json, s3: S3 | None = None) -> Json:
     """Return a Job, annotated with its pod template's hash so that an outdated Job can be detected and replaced."""
-    about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"])})
+    store = {} if s3 is None else {STORE_ANNOTATION: store_digest(s3)}
+    about = metadata(wanted, name, annotations={TEMPLATE_ANNOTATION: digest(spec["template"]), **store})
     return {"apiVersion": JOB[0], "kind": JOB[1], "metadata": about, "spec": spec}
 
 
@@ -260,7 +288,7 @@ def _pod_metadata(wanted: Wanted, component: str) -> Json:
 
 
 def _job_pod_template(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
-    spec, names = wanted.spec, wanted.names
+    names = wanted.names
     store_arguments, variables, store_volumes = _s3_container_settings(s3)
     volumes = [*volumes, *store_volumes]
     if component != VERIFY:
@@ -268,11 +296,21 @@ def _job_pod_template(wanted: Wanted, component: str, s3: S3, arguments: list[st
         variables.insert(0, _secret_variable("ADMIN_USERNAME", names.admin_secret, "username"))
     if component == BACKUP:  # A proxy is for the store.
         variables.append({"name": "no_grpc_proxy", "value": names.peer_host(names.pod(0)).partition(".")[2]})
+    template = _pod_template(wanted, component, [*arguments, *store_arguments, _RESULT], variables, volumes)
+    if s3.service_account_name:
+        template["spec"]["serviceAccountName"] = s3.service_account_name
+    return template
+
+
+def _pod_template(
+    wanted: Wanted, component: str, arguments: list[str], variables: list[Json], volumes: list[Json]
+) -> Json:
+    spec = wanted.spec
     container = {
         "name": component,
         "image": wanted.image,
         "imagePullPolicy": spec.image_pull_policy,
-        "args": [*arguments, *store_arguments, _RESULT],
+        "args": arguments,
         "env": list({each["name"]: each for each in (*variables, *spec.job_template.env)}.values()),
         "resources": _resources(wanted),
         "securityContext": RESTRICTED,
@@ -289,7 +327,6 @@ def _job_pod_template(wanted: Wanted, component: str, s3: S3, arguments: list[st
         "tolerations": spec.scheduling.tolerations,
         "nodeSelector": spec.scheduling.node_selector,
         "imagePullSecrets": spec.image_pull_secrets,
-        "serviceAccountName": s3.service_account_name,
         "runtimeClassName": spec.pod_template.runtime_class_name,
     }
     return {

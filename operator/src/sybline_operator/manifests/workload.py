@@ -34,6 +34,7 @@ from sybline_operator.names import (
     HTTP_PORT,
     INSTANCE_LABEL,
     LEFT_ANNOTATION,
+    NAMED_CLASS_ANNOTATION,
     PEER_PORT,
     PORTS,
     TEMPLATE_ANNOTATION,
@@ -97,9 +98,7 @@ def stateful_set(
     `generation` is the generation after this write. It is stored in an annotation, so that third-party edits are
     detected and reverted.
     """
-    claim: Json = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage_size}}}
-    if storage_class is not None:
-        claim["storageClassName"] = storage_class
+    claim = _claim_spec(storage_size, storage_class)
     always: Json = {
         "serviceName": wanted.names.peer_service,
         "podManagementPolicy": "Parallel",
@@ -129,8 +128,26 @@ def stateful_set(
 def new_claim_metadata(wanted: Wanted) -> Json:
     """Return the metadata of the claim template of a new StatefulSet."""
     given = wanted.spec.common_metadata
-    about = {"name": "data", "annotations": {_CLAIM_DIGEST_ANNOTATION: _digest_of(given)} if _digest_of(given) else {}}
-    return with_user_metadata(about, given)
+    annotations = {_CLAIM_DIGEST_ANNOTATION: _digest_of(given)} if _digest_of(given) else {}
+    return with_user_metadata({"name": "data", "annotations": annotations | _class_annotation(wanted)}, given)
+
+
+def standalone_claim(wanted: Wanted, name: str, annotations: dict[str, str]) -> Json:
+    """Return a claim with the size and class of the spec, for the operator to create itself."""
+    storage = wanted.spec.storage
+    about = metadata(wanted, name, annotations=annotations | _class_annotation(wanted))
+    spec = _claim_spec(storage.size, storage.class_name)
+    return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": about, "spec": spec}
+
+
+def _claim_spec(size: str, storage_class: str | None) -> Json:
+    named = {} if storage_class is None else {"storageClassName": storage_class}
+    return {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}, **named}
+
+
+def _class_annotation(wanted: Wanted) -> dict[str, str]:
+    """Mark a class that the spec names. Kubernetes fills in the default, so a removal would not show otherwise."""
+    return {} if wanted.spec.storage.class_name is None else {NAMED_CLASS_ANNOTATION: "true"}
 
 
 def is_claim_metadata_current(about: Json, given: Metadata) -> bool:

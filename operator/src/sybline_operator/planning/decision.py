@@ -36,6 +36,7 @@ class Plan:
     step: Step | None = None
     waiting: str = ""
     refusal: Refusal | None = None  # Set if the wait may never end by itself.
+    notice: str = ""  # What the user should know although nothing is left to do.
 
     @property
     def is_done(self) -> bool:

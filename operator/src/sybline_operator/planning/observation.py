@@ -54,10 +54,15 @@ class ObservedStatefulSet:
     made_of: str = ""  # The made-of annotation of the template.
     is_generation_observed: bool = True  # Its controller has observed this generation.
     storage_class: str | None = None  # The class in the claim template; None means the default class.
+    is_class_named: bool = False  # The spec named that class, rather than a mutating webhook.
     claim_metadata: Json = field(default_factory=dict)  # The metadata of the claim template.
     create_error: str = ""  # Why it last failed to create a pod; read only while pods are missing.
     has_old_claim_metadata: bool = False  # New claims would not get the current spec.commonMetadata.
     refused: str = ""  # Why it could not be recreated, if a new claim template needs that.
+
+    def has_other_class(self, storage_class: str | None) -> bool:
+        """Return whether the spec now asks for another class than the claim template has."""
+        return self.is_class_named if storage_class is None else self.storage_class != storage_class
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,15 +79,28 @@ class ObservedClaim:
     resizing: str = ""  # The provisioner's message about a resize in progress.
     refused: str = ""  # Why it cannot be expanded, if it is too small.
     storage_class: str = ""  # Empty if it has none, as when there is no default class.
+    is_class_named: bool = False  # The spec named that class, so it is not just the default.
     is_labelled: bool = True  # The StatefulSet labels its claims; a restored claim may have no labels.
     is_being_restored: bool = False  # No member may start on it yet.
     owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone.
     version: str = ""  # resourceVersion
 
+    def has_other_class(self, storage_class: str | None) -> bool:
+        """Return whether the spec now asks for another class. None is the default class, whose name is not known."""
+        return self.is_class_named if storage_class is None else self.storage_class != storage_class
+
     @property
     def is_expandable(self) -> bool:
         """Return whether the claim is bound and not being deleted, as expansion requires."""
         return self.bound and not self.deleting
+
+
+@dataclass(frozen=True, slots=True)
+class ObservedTrial:
+    """The test of a storage class. If both fields are empty, it has no result yet."""
+
+    has_passed: bool = False  # A pod has written to a new volume of the class.
+    failure: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,6 +285,7 @@ class ObservedCluster:
     recorded: Mapping[int, RecordedMember] = field(default_factory=dict)  # by member id
     revision: Json | None = None  # pod template of a StatefulSet that is gone and left its pods
     recovery: ObservedRecovery = ObservedRecovery()
+    trial: ObservedTrial = ObservedTrial()  # of spec.storage.className
     settings_file: str = ""  # the members' configuration file, as the API server has it
     has_seed: bool = False  # The seed ConfigMap exists, which permits the bootstrap.
     locked_out: str = ""  # Why the operator cannot log in; members may still be serving.

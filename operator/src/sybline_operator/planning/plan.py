@@ -32,8 +32,10 @@ from sybline_operator.planning.steps import (
     DeleteClaim,
     PromoteMember,
     RemoveMember,
+    ReplaceWorkload,
     RestartPod,
     SetReplicas,
+    Step,
     TakeMessages,
     UpdateMember,
     WriteTemplate,
@@ -59,7 +61,7 @@ def make_plan(goal: Goal, seen: ObservedCluster) -> Plan:
 def _plan_awake(goal: Goal, seen: ObservedCluster) -> Plan:
     early = (
         recovery.next_step(goal.recovery, seen)
-        or _update_pvc_template_metadata(seen)
+        or _update_pvc_template_metadata(goal, seen)
         or storage_class.prepare_move(goal, seen)
         or next_bootstrap_step(goal, seen)
         or repair_pods(goal, seen)
@@ -121,16 +123,20 @@ def _reject_foreign_cluster(seen: ObservedCluster, membership: ObservedMembershi
 
 
 # --- disks ---
-def _update_pvc_template_metadata(seen: ObservedCluster) -> Plan | None:
-    step = disks.pvc_template_metadata_step(seen)
-    return None if step is None else Plan(step)
+def _plan_disk_step(step: Step | None, goal: Goal, seen: ObservedCluster) -> Plan | None:
+    """Plan a step, unless it would give the StatefulSet a storage class that has not passed its trial."""
+    is_early = isinstance(step, ReplaceWorkload) and storage_class.is_class_untested(goal, seen)
+    return None if step is None or is_early else Plan(step)
+
+
+def _update_pvc_template_metadata(goal: Goal, seen: ObservedCluster) -> Plan | None:
+    return _plan_disk_step(disks.pvc_template_metadata_step(seen), goal, seen)
 
 
 def _expand_volumes(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Plan volume expansion. This has high priority, because a full disk may be what blocks the other steps."""
-    step = disks.next_step(goal.storage_size, seen)
-    if step is not None:
-        return Plan(step)
+    if plan := _plan_disk_step(disks.next_step(goal.storage_size, seen), goal, seen):
+        return plan
     return _report_blocked_expansion(goal, seen) if seen.membership is None else None
 
 
@@ -440,4 +446,5 @@ _RULES: tuple[_Rule, ...] = (
     _await_expansion,
     await_pods,
     report_pending_restart,
+    storage_class.report_retained_claims,
 )

@@ -33,6 +33,7 @@ class Refusal(StrEnum):
     LEADER_WITHOUT_DISK = "LeaderWithoutDisk"  # a member still leads although its pod has another disk
     DISK_CANNOT_GROW = "DiskCannotGrow"  # the class, the quota or the volume does not allow it
     DISK_CANNOT_MOVE = "DiskCannotMove"  # to another storage class
+    OLD_DISKS_RETAINED = "OldDisksRetained"  # claims without a member still have the previous class
     RESTART_WAITS = "RestartWaits"  # for an approval or a window
     FOREIGN_CLUSTER = "ForeignCluster"  # the leader that responds belongs to another cluster
     FOREIGN_OBJECT = "ForeignObject"  # an object that the operator needs exists and has another owner

@@ -1,7 +1,8 @@
 """Moves the members to a changed storage class, one disk at a time and the leader's last (ADR-0052). Pure.
 
-The StatefulSet is recreated with the new class. Then one claim is deleted with its pod, and the rules for a lost disk
-replace that member. The next disk follows when all members are healthy again.
+After a trial claim of the new class has worked, the StatefulSet is recreated with it. Then one claim is deleted with
+its pod, and the rules for a lost disk replace that member. The next disk follows when all members are healthy again,
+and after another trial, because a quota or a pool may have run out.
 """
 
 from typing import Final
@@ -21,6 +22,38 @@ def list_misplaced_claims(storage_class: str | None, replicas: int, seen: Observ
     return [claim for claim in claims if claim is not None and storage_class not in (None, claim.storage_class)]
 
 
+def _list_retained_claims(goal: Goal, seen: ObservedCluster) -> list[str]:
+    """Return the claims of another class that a scale-down has left. They still have messages."""
+    return [
+        name
+        for name, claim in sorted(seen.claims.items())
+        if (seen.names.ordinal_of_claim(name) or 0) >= goal.replicas
+        and goal.storage_class not in (None, claim.storage_class)
+        and not claim.deleting
+    ]
+
+
+def is_class_untested(goal: Goal, seen: ObservedCluster) -> bool:
+    """Return whether the class is new to a cluster with data: neither the StatefulSet nor a volume has it."""
+    if goal.storage_class is None or seen.workload is None or not seen.bootstrapped_uid:
+        return False
+    in_use = {seen.workload.storage_class, *(claim.storage_class for claim in seen.claims.values() if claim.bound)}
+    return goal.storage_class not in in_use
+
+
+def needs_trial(goal: Goal, seen: ObservedCluster) -> bool:
+    """Return whether a trial claim should exist now."""
+    if goal.hibernate or not seen.bootstrapped_uid:
+        return False
+    if is_class_untested(goal, seen):
+        return True
+    # A trial ends with each replacement, and so leaves its share of a quota to the member's new claim.
+    claims = (seen.claims.get(seen.names.claim(ordinal)) for ordinal in range(goal.replicas))
+    have_disks = all(claim is not None and claim.bound and not claim.deleting for claim in claims)
+    may_move = goal.may_move_disks and goal.replicas >= _VOTERS_MIN
+    return have_disks and may_move and bool(list_misplaced_claims(goal.storage_class, goal.replicas, seen))
+
+
 def is_move_requested(storage_class: str | None, seen: ObservedCluster) -> bool:
     """Return whether a user has changed the class. Otherwise, disks of another class were adopted as they are."""
     return seen.was_moving_disks or (seen.workload is not None and seen.workload.storage_class != storage_class)
@@ -28,23 +61,26 @@ def is_move_requested(storage_class: str | None, seen: ObservedCluster) -> bool:
 
 def moving_to_status(goal: Goal, seen: ObservedCluster) -> str | None:
     """Return `status.movingToStorageClass`, which remembers the request once the StatefulSet has the new class."""
-    is_moving = list_misplaced_claims(goal.storage_class, goal.replicas, seen)
+    if is_class_untested(goal, seen) and not (seen.trial.has_passed or seen.was_moving_disks):
+        return None  # Otherwise, the revert of a typo would count as a request to move adopted disks.
+    is_moving = list_misplaced_claims(goal.storage_class, goal.replicas, seen) or _list_retained_claims(goal, seen)
     return goal.storage_class if is_moving and is_move_requested(goal.storage_class, seen) else None
 
 
 def prepare_move(goal: Goal, seen: ObservedCluster) -> Plan | None:
     """Plan the steps that touch no data and need no approval, and so also repair a mistyped class."""
     workload = seen.workload
-    if goal.storage_class is None or workload is None or workload.deleting:
+    if workload is None or workload.deleting or (is_class_untested(goal, seen) and not seen.trial.has_passed):
         return None
-    if workload.storage_class != goal.storage_class:
+    if workload.has_other_class(goal.storage_class):
         is_new = not seen.bootstrapped_uid and not any(claim.bound for claim in seen.claims.values())
         is_running = bool(seen.bootstrapped_uid) and seen.membership is not None
         return Plan(ReplaceWorkload(workload.uid, "")) if (is_new or is_running) and not workload.refused else None
-    for claim in list_misplaced_claims(goal.storage_class, goal.replicas, seen) if seen.was_moving_disks else ():
-        pod = seen.pod_named(seen.names.pod_of(claim.name))
-        has_no_volume = claim.is_labelled and not (claim.bound or claim.capacity_bytes)
-        if has_no_volume and pod is not None and not (pod.running or pod.terminating):
+    for pod in reversed(seen.retained_pods) if seen.was_moving_disks or goal.storage_class is None else ():
+        claim = seen.claims.get(seen.names.claim_of(pod.name))
+        if claim is None or not claim.has_other_class(goal.storage_class) or pod.running or pod.terminating:
+            continue
+        if claim.is_labelled and not (claim.bound or claim.capacity_bytes):
             return Plan(ReplaceDisk(FenceTarget(pod.name, pod.uid, claim.name, claim.uid)))
     return None
 
@@ -55,6 +91,8 @@ def move_next_disk(goal: Goal, seen: ObservedCluster, membership: ObservedMember
     assert workload is not None
     if not claims:
         return None
+    if is_class_untested(goal, seen) and not seen.trial.has_passed:
+        return _await_trial(goal, seen)
     if workload.storage_class != goal.storage_class:
         text = f"the StatefulSet cannot be created again with the new storage class: {workload.refused}"
         return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_MOVE)
@@ -67,7 +105,14 @@ def move_next_disk(goal: Goal, seen: ObservedCluster, membership: ObservedMember
         return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_MOVE)
     if (unfit := _await_healthy_members(goal, seen, membership)) is not None:
         return unfit
-    next_claims = [claim for claim in claims if claim.deleting] or claims
+    return _replace_disk(claims, goal, seen, membership)
+
+
+def _replace_disk(
+    claims: list[ObservedClaim], goal: Goal, seen: ObservedCluster, membership: ObservedMembership
+) -> Plan:
+    going = [claim for claim in claims if claim.deleting]
+    next_claims = going or claims
     pods = [pod for claim in next_claims if (pod := seen.pod_named(seen.names.pod_of(claim.name))) is not None]
     plan = restart_next(pods, seen, membership, "")
     if not isinstance(plan.step, RestartPod):
@@ -76,7 +121,24 @@ def move_next_disk(goal: Goal, seen: ObservedCluster, membership: ObservedMember
     for other in seen.pods:
         if not claim.deleting and seen.is_claim_deleting(other.name):
             return Plan(waiting=f"the disk of {other.name} is being deleted", refusal=Refusal.DISK_DELETED)
+    if not (going or seen.trial.has_passed):
+        return _await_trial(goal, seen)
     return Plan(ReplaceDisk(FenceTarget(plan.step.pod, plan.step.uid, claim.name, claim.uid)))
+
+
+def report_retained_claims(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:
+    """Announce retained claims of another class. They are the user's to delete, and the cluster is ready meanwhile."""
+    if not (claims := _list_retained_claims(goal, seen)):
+        return None
+    text = f"retained claims do not have spec.storage.className: to finish the move, delete {', '.join(claims)}"
+    return Plan(refusal=Refusal.OLD_DISKS_RETAINED, notice=text)
+
+
+def _await_trial(goal: Goal, seen: ObservedCluster) -> Plan:
+    what = f"spec.storage.className: the trial of {goal.storage_class!r} with the claim {seen.names.trial}"
+    if not seen.trial.failure:
+        return Plan(waiting=f"{what} is running")
+    return Plan(waiting=f"{what} fails, so no disk is replaced: {seen.trial.failure}", refusal=Refusal.DISK_CANNOT_MOVE)
 
 
 def _await_healthy_members(goal: Goal, seen: ObservedCluster, membership: ObservedMembership) -> Plan | None:

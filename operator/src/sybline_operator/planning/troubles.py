@@ -1,5 +1,6 @@
 """Lists all problems of a cluster, each with a reason, the member's name and advice. Pure."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
@@ -19,6 +20,13 @@ from sybline_operator.planning.reasons import Refusal
 # Words of the scheduler. It applies these filters after the one for volumes, so only to nodes that can use the disk.
 _AFTER_VOLUME_FILTER: Final = ("topology spread", "pod affinity", "anti-affinity")
 _NODE_FULL: Final = ("Insufficient", "Too many pods")
+# Kubernetes's words for a pod that cannot start, and the fields that may have caused it.
+_FIELDS: Final = {
+    r"^(ImagePullBackOff|ErrImageNeverPull|InvalidImageName)": "spec.image and spec.imagePullSecrets",
+    r"didn't match Pod's node affinity/selector": "spec.scheduling.nodeSelector and spec.scheduling.affinity",
+    r"no PriorityClass with name": "spec.scheduling.priorityClassName",
+    r'RuntimeClass "[^"]*" not found': "spec.podTemplate.runtimeClassName",
+}
 _WITHOUT_AMQP: Final = ("0.1.", "0.2.")  # The versions that members of earlier releases report.
 
 
@@ -251,7 +259,9 @@ def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> ClusterProblem:
         not seen.bootstrapped_uid or (was_missing and seen.degraded_s >= limits.STUCK_S)
     ):
         if error := seen.workload.create_error:
-            return ClusterProblem(Refusal.POD_CANNOT_START, f"Kubernetes refuses to create the pod: {error}")
+            return ClusterProblem(
+                Refusal.POD_CANNOT_START, f"Kubernetes refuses to create the pod: {_with_field(error)}"
+            )
         text = (
             "Kubernetes refuses to create the pod, for example because of a quota or a priority class that does not "
             f"exist: the events of `kubectl describe statefulset {seen.names.stateful_set}` say why"
@@ -275,7 +285,13 @@ def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem | No
         return ClusterProblem(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
     if not pod.node and "olume" in pod.trouble and "node affinity" in pod.trouble:
         return _explain_volume_affinity(pod, seen)
-    return ClusterProblem(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
+    return ClusterProblem(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or _with_field(pod.trouble))
+
+
+def _with_field(trouble: str) -> str:
+    """Add the fields of the spec that Kubernetes's message points to."""
+    fields = next((fields for words, fields in _FIELDS.items() if re.search(words, trouble)), "")
+    return f"{trouble.rstrip('.')}; check {fields}" if fields else trouble
 
 
 def _explain_unbound_claim(pod: ObservedPod, seen: ObservedCluster) -> str:

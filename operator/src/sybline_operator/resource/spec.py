@@ -108,7 +108,8 @@ class Storage(SchemaModel):
     )
     class_name: str | None = field(
         "StorageClass of the volumes. Defaults to the default StorageClass. After a change, the members' disks are "
-        "replaced one at a time, when `restarts` allows it. That needs three members.",
+        "replaced one at a time, when `restarts` allows it and a trial claim works. That needs three members. Removing "
+        "the field moves no disk.",
         None,
     )
     retention: Retention = field(
@@ -354,10 +355,6 @@ class ClusterSpec(SchemaModel):
         Rule(
             "(self.tls.mode == 'Disabled') == (oldSelf.tls.mode == 'Disabled')",
             "TLS cannot be switched on or off later, because members could not talk to each other meanwhile",
-        ),
-        Rule(
-            "has(self.storage.className) || !has(oldSelf.storage.className)",
-            "storage.className cannot be removed; to move the disks to the default class, name that class",
         ),
     )
 

@@ -23,6 +23,7 @@ class LastFailure(SchemaModel):
 
     finished_at: Time | None = field("When its Job ended.", None)
     message: str | None = field("Why it failed.", None)
+    store: str | None = field("Digest of the spec.backup.s3 that it used.", None)
 
 
 class LastVerification(SchemaModel):
@@ -31,6 +32,7 @@ class LastVerification(SchemaModel):
     finished_at: Time | None = field("When its Job ended.", None)
     id: str | None = field("The backup that restores. Empty if the verification failed.", None)
     message: str | None = field("Why it failed. Empty if it succeeded.", None)
+    store: str | None = field("Digest of the spec.backup.s3 that it used.", None)
 
 
 class Backups(SchemaModel):

@@ -33,6 +33,7 @@ from sybline_operator.tls.replacement import MemberTls, MountedKeyMaterial, Rota
 from sybline_operator.tls.sources import Source, SourceKeyMaterial, SourceUnusable, create_or_update
 
 CONDITION: Final = "TLSReady"
+_SOURCE_FIELDS: Final = {"Secret": "spec.tls.secretName: ", "CertManager": "spec.tls.issuerRef: "}  # by mode
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,15 +101,16 @@ class CertificateReconciler:
         self._composed = _read_mounted_material(self._found)
         applied = self._composed.material if self._composed is not None else None
         source = Source(self._api, self._wanted, self._recorder, now=self._now)
+        field = _SOURCE_FIELDS.get(self._wanted.spec.tls.mode, "")
         try:
             self._delete_certificate()
             self._given = source.material(applied, may_write=self._may_write)
         except SourceUnusable as error:
-            self._given = _SourceFailure(error.reason, str(error))
+            self._given = _SourceFailure(error.reason, f"{field}{error}")
         except ApiError as error:
             if error.status != HTTPStatus.NOT_FOUND and not is_rejection_or_webhook_failure(error):
                 raise
-            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, str(error))
+            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, f"{field}{error}")
 
     def new_admin(self, targets: Sequence[str], credentials: Credentials) -> GrpcAdmin | None:
         """Return an admin client that uses the current TLS material.

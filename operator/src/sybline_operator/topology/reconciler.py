@@ -173,7 +173,8 @@ class _Reconcile:
         resources = self._list_resources()
         reporter = Reporter(self._api, self._now, len(resources))
         ends_s = self._index.clock() + limits.TOPOLOGY_RETRY_S
-        is_asleep = self._cluster is not None and self._cluster["spec"].get("hibernate")
+        spec = {} if self._cluster is None else self._cluster["spec"]
+        is_asleep = spec.get("hibernate") and not spec.get("paused")
         for resource in resources:
             if self._index.clock() >= ends_s:
                 return 0.0  # The cluster may be back before all resources say that it is away.
