@@ -17,6 +17,7 @@ from tests.queue_model.message import BLOCKED, DELAYED, LEASED, PARKED, READY, S
 from tests.queue_model.model import Model
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
+from tests.queue_model.streams import STREAM
 from tests.support.replicas import Replicas, check_live_bodies, failures_of, positions_of
 
 
@@ -85,8 +86,14 @@ class Comparison:
 
     def _compare_contents(self) -> None:
         machine = self.replicas.machine
-        assert [stats.name for stats in machine.queue_stats()] == list(self.model.queues)
-        for stats, queue in zip(machine.queue_stats(), self.model.queues.values(), strict=True):
+        all_stats = [stats for stats in machine.queue_stats() if stats.name != STREAM]
+        assert [stats.name for stats in all_stats] == list(self.model.queues)
+        if (stream := self.model.stream) is not None:
+            view = machine.stream(machine.queue_number(STREAM))
+            assert view.first_offset in stream.first_offsets, stream
+            assert view.next_offset == len(stream.entered)
+            stream.first_offsets = range(view.first_offset, view.first_offset + 1)
+        for stats, queue in zip(all_stats, self.model.queues.values(), strict=True):
             listed = list(machine.peek(queue.name, 0))
             bodies = [machine.body_position(queue.name, each.position) for each in listed]
             assert bodies == [each.body for each in queue.messages], queue.name

@@ -35,6 +35,7 @@ from tests.queue_model.messages import Messages, moved_copy
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
 from tests.queue_model.schedules import Schedule
+from tests.queue_model.streams import STREAM, Stream
 from tests.queue_model.subscriptions import Subscriptions
 from tests.support.replicas import header_set
 
@@ -71,6 +72,7 @@ class Model(Messages):
         """`roles`: of the users that may not do everything."""
         super().__init__(version)
         self.subscriptions = Subscriptions(self)
+        self.stream: Stream | None = None
         self.position = 0
         self.names: dict[int, str] = {}  # Of the queues, by the numbers that the state machine has given them.
         self._roles = roles
@@ -140,6 +142,8 @@ class Model(Messages):
         self.unpark_all()
         for queue in self.queues.values():
             queue.wake_groups()
+        if self.stream is not None:
+            self.stream.trim(self.timer_ms)
 
     # --- publishing ---
     def _queues_of(self, command: c.Enqueue, number: int) -> list[Queue]:
@@ -177,6 +181,9 @@ class Model(Messages):
         return None
 
     def _publish(self, command: c.Enqueue) -> Outcome:
+        if self.stream is not None and command.routing_keys == (STREAM,):
+            self.stream.append(self.timer_ms, len(command.bodies))
+            return set()
         for stored in getattr(command, "headers", NO_HEADERS).sets:
             if due := (headers := read_values(stored).headers).get("x-sybline-due"):
                 return self._publish_occurrence(command, int(due), is_catch_up=headers["x-sybline-catch-up"] == "True")
@@ -364,6 +371,9 @@ class Model(Messages):
     def _declare(self, command: c.DeclareQueue) -> Reason | None:
         """Create a queue. A redeclaration must have the features that it was created with."""
         name, user, features = command.name, command.caller.user, command.features or DEFAULT_FEATURES
+        if name == STREAM:
+            self.stream = Stream(features)
+            return None
         attempts = command.retry_limit or (1 if command.dead_letter or self.is_first_version else -1)  # N-4
         declared = command.size, command.retry_limit if self.is_first_version else attempts, command.dead_letter
         if (queue := self.queues.get(name)) is not None:

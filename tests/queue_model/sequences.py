@@ -21,7 +21,9 @@ from tests.queue_model.model import DIGESTS, UNIQUE_KEYS
 from tests.queue_model.permissions import Role
 from tests.queue_model.queue import Queue
 from tests.queue_model.schedules import PERIOD_MS
+from tests.queue_model.streams import STREAM
 from tests.support.delivery_options import changed_features, random_features, random_marks
+from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, batch, frame, frame_of, header_set, ranges_of
 from tests.support.schedules import occurrence
 
@@ -63,6 +65,10 @@ def with_later_options(rng: Random, features: QueueFeatures, focus: str) -> Queu
         features = replace(features, message_ttl_ms=0)
     flow = {name: rng.choice(values) for name, values in FLOW_VALUES.items()}
     return features if focus == DELIVERY else replace(features, **flow)
+
+
+def random_retention(rng: Random) -> dict[str, int]:
+    return {"retention_ms": rng.choice((0, 1_000, 5_000, 32_000)), "retention_bytes": rng.choice((0, 4, 48))}
 
 
 def random_role(rng: Random) -> Role:
@@ -114,6 +120,8 @@ class Sequence:
         weights |= {self.declare: 1, self.purge_or_redrive: 2, self.close_session: 1}
         if self.focus != FLOW:
             weights |= {self.delete_or_bind: 1.5}
+        if self.focus in (PLAIN, DELIVERY):
+            weights |= {self.append_to_stream: 2}
         if not self.is_plain:
             weights |= {self.configure: 1, self.renew: 1}
         if self.focus in (FLOW, ALL):
@@ -272,6 +280,12 @@ class Sequence:
             self._apply(frame(self.root, (key, b"1"), headers=join_headers([(1, headers)])))
         if rng.random() < 0.4:
             self._apply(c.ChangeSchedule(self.root, key, "nightly", rng.choice(("pause", "resume", "forget"))))
+
+    def append_to_stream(self, rng: Random) -> None:
+        if self.model.stream is None:
+            self._apply(stream_declaration(self.root, STREAM, **random_retention(rng)))
+        for _ in range(rng.randint(1, 4)):
+            self._apply(frame(self.root, (STREAM, bytes(rng.choice((1, 2, 20))))))
 
     def _regroup(self, rng: Random, marks: c.DeliveryOptions) -> c.DeliveryOptions:
         return replace(marks, group=rng.choice(("", *"gghijk"))) if self.focus == FLOW else marks

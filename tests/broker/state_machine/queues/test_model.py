@@ -5,13 +5,13 @@ import re
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from sybline.queue_options import BY_NAME, FEATURE_FIELDS
-from sybline.queue_options.combinations import RETENTION_OPTIONS
 from sybline.state_machine.queues import flow_control
 from tests.queue_model.comparison import RarelyRestarted
 from tests.queue_model.message import UnspecifiedError
-from tests.queue_model.sequences import ALL, FOCUSES, TARGETS, Sequence, with_later_options
+from tests.queue_model.sequences import ALL, FOCUSES, TARGETS, Sequence, random_retention, with_later_options
 from tests.support.delivery_options import random_features
 from tests.support.replicas import Replicas
 from tests.support.repository import tracked
@@ -20,12 +20,12 @@ FIRST_SEED, SEQUENCES = int(os.environ.get("FLOW_SEED") or 0), int(os.environ.ge
 
 
 def test_model_reads_every_queue_option_and_sequences_vary_it() -> None:
-    """Only streams have a retention, and `tests/conservation` checks them."""
     rules = "".join(path.read_text() for path in tracked("tests/queue_model/*.py") if path.stem != "sequences")
-    assert BY_NAME.keys() - re.findall(r"\.(\w+)", rules) == {*RETENTION_OPTIONS, "job_figures"}
+    assert BY_NAME.keys() - re.findall(r"\.(\w+)", rules) == {"job_figures"}
     drawn = [with_later_options(rng, random_features(rng, TARGETS), ALL) for rng in map(Random, range(200))]
+    drawn += [replace(drawn[0], **random_retention(rng)) for rng in map(Random, range(20))]
     constant = {each.name for each in FEATURE_FIELDS if len({getattr(one, each.name) for one in drawn}) == 1}
-    assert constant == set(RETENTION_OPTIONS)
+    assert constant == set()
 
 
 @pytest.mark.slow
