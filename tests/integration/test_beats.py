@@ -21,11 +21,19 @@ app.conf.beat_schedule = {f"every {each}": {"task": "job", "schedule": each} for
 celery.signals.beat_init.connect(lambda **_: open(f"started-{os.getpid()}", "w").close(), weak=False)
 """
 DJANGO = """
-import django, django.conf
+import celery.schedules, django, django.conf
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "OPTIONS": {"timeout": 60}}
 django.conf.settings.configure(INSTALLED_APPS=["django_celery_beat"], DATABASES={"default": database})
 django.setup()
 app.conf.beat_scheduler = "django_celery_beat.schedulers:DatabaseScheduler"
+
+class Own(celery.schedules.schedule):
+    def is_due(self, last_run_at):
+        return super().is_due(last_run_at)
+
+from django_celery_beat.models import PeriodicTask
+stock = PeriodicTask.schedule.fget  # The package itself stores only Celery's own classes.
+PeriodicTask.schedule = property(lambda task: Own(1) if task.name.startswith("own") else stock(task))
 if __name__ == "__main__":
     from datetime import timedelta
     from django.core.management import call_command
@@ -38,6 +46,8 @@ if __name__ == "__main__":
         "every 1": {"interval": second},
         "clocked": {"clocked": ClockedSchedule.objects.create(clocked_time=now()), "one_off": True},
         "one-off": {"interval": second, "one_off": True},
+        "own": {"interval": second},
+        "own one-off": {"interval": second, "one_off": True},
         "expired": {"interval": second, "expires": now()},
         "tomorrow": {"interval": second, "start_time": now() + timedelta(1)},
         "yearly": {"crontab": CrontabSchedule.objects.create(
@@ -84,14 +94,16 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
         beats.start()
         beats.start()
-        await wait_for(lambda: len(beats.seen["every 1"]) >= 4, what="four runs", poll_s=0.1)
+        await wait_for(lambda: min(len(beats.seen["every 1"]), len(beats.seen["own"])) >= 4, what="runs", poll_s=0.1)
+        assert min(steps_s(beats, "own")) > 0.99
         assert steps_s(beats, "every 1") == {1}
-        assert {name: len(each) for name, each in beats.seen.items() if name != "every 1"} == {
+        assert {name: len(each) for name, each in beats.seen.items() if name not in ("every 1", "own")} == {
             "clocked": 1,
             "one-off": 1,
+            "own one-off": 1,
         }
         listed = await ask(beats.cluster.addresses[0], "Queues.ListSchedules", ListSchedulesRequest())
         assert (listed.schedules[-1].name, listed.schedules[-1].next_run_at_ms % 86_400_000) == ("yearly", 0)
     with closing(sqlite3.connect(tmp_path / "db")) as database:
         ran = database.execute("SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL")
-        assert dict(ran) == {"every 1": 1, "clocked": 0, "one-off": 0}
+        assert dict(ran) == {"every 1": 1, "clocked": 0, "one-off": 0, "own": 1, "own one-off": 0}

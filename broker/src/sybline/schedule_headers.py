@@ -7,6 +7,8 @@ DUE_HEADER: Final = "x-sybline-due"  # With 0, the publish only announces the ne
 NEXT_HEADER: Final = "x-sybline-next"
 CATCH_UP_HEADER: Final = "x-sybline-catch-up"  # The occurrence is from before the scheduler's start.
 CLOCK_HEADER: Final = "x-sybline-clock"
-SCHEDULE_HEADERS: Final = (SCHEDULE_HEADER, DUE_HEADER, NEXT_HEADER, CATCH_UP_HEADER, CLOCK_HEADER)
+LAST_RUN_HEADER: Final = "x-sybline-last-run"  # The publish fails if the schedule has another one.
+SCHEDULE_HEADERS: Final = (SCHEDULE_HEADER, DUE_HEADER, NEXT_HEADER, CATCH_UP_HEADER, CLOCK_HEADER, LAST_RUN_HEADER)
 # AMQP's errors have only a text, so schedulers read the time that follows these words.
 CLUSTER_TIME_TEXT: Final = "the cluster's time is "
+LAST_RUN_TEXT: Final = "the last run was at "

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from celery import Celery
-from celery.schedules import schedule
+from celery.schedules import crontab, schedule
 
 from sybline.celery import setup
 from sybline.celery.beat import Scheduler
@@ -92,11 +92,52 @@ async def test_entry_that_a_running_scheduler_loses_has_no_next_time(beats):
     assert (await beats.runs_at(60, running), beats.row().next_ms) == (0, 0)
 
 
-async def test_schedule_class_of_its_own_runs_with_a_warning(beats, caplog):
+class Own(schedule):
+    def is_due(self, last_run_at):
+        return super().is_due(last_run_at)
+
+
+class OwnCrontab(crontab):
+    def is_due(self, last_run_at):
+        return super().is_due(last_run_at)
+
+
+async def test_class_with_its_own_is_due_runs_once_and_keeps_its_last_run_through_restarts(beats):
+    assert await beats.runs_at(10, one := beats.start(Own(1_000))) == 0
+    assert await beats.runs_at(400, one, other := beats.start(Own(1_000))) == 0
+    assert [await beats.runs_at(each, one, other) for each in (900, 1_011, 1_401)] == [0, 1, 1]
+    assert [await beats.runs_at(each, other, one) for each in (2_010, 2_011)] == [1, 2]
+    assert [await beats.runs_at(each, beats.start(Own(1_000))) for each in (3_010, 3_011, 3_012, 9_000)] == [2, 3, 3, 4]
+    assert (await beats.runs_at(9_001, one, other), beats.row().gaps) == (4, 0)
+
+
+@pytest.mark.parametrize("skew_s", [3, 86_410, -86_410])
+async def test_class_with_its_own_is_due_runs_once_despite_a_wrong_clock(beats, skew_s):
+    both = beats.start(OwnCrontab(), skew_s=skew_s), beats.start(OwnCrontab())
+    assert [await beats.runs_at(each, *both) for each in (30, 57, 60, 63, 119, 120)] == [0, 0, 1, 1, 1, 2]
+
+
+async def test_class_that_ignores_its_last_run_makes_all_schedulers_wait(beats):
     class Always(schedule):
         def is_due(self, last_run_at):
             return True, 5
 
-    running = beats.start(Always(60))
-    assert [await beats.runs_at(each, running) for each in (1, 3, 6)] == [1, 1, 2]
-    assert "once for each scheduler" in caplog.text
+    one, other = beats.start(Always(60)), beats.start(Always(60))
+    assert [await beats.runs_at(each, one, other) for each in (1, 3, 6)] == [1, 1, 2]
+    assert [await beats.runs_at(each, other, one) for each in (10, 11)] == [2, 3]
+
+
+async def test_run_that_a_class_reports_only_once_is_sent_until_it_is_confirmed(beats):
+    class Twice(schedule):
+        left = 2
+
+        def is_due(self, last_run_at):
+            self.left -= 1
+            return self.left >= 0, 5
+
+    await beats.runs_at(1, running := beats.start(Twice(60)))
+    async with connect(beats.api) as broker:
+        await broker.update_queue("celery", max_messages=1)
+        assert await beats.runs_at(6, running) == 1
+        await broker.purge("celery")
+    assert await beats.runs_at(9, running) == 2

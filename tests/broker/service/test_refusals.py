@@ -100,6 +100,12 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "FAILED_PRECONDITION",
         "queue 'q' only holds the messages of the delayed exchange 'x'; use a queue that is bound to it",
     ),
+    Reason.WRONG_LAST_RUN: (
+        "s",
+        (5, 7),
+        "FAILED_PRECONDITION",
+        "the last run was at 5 ms, not 7: decide again whether the schedule 's' is due",
+    ),
     Reason.WRONG_CLOCK: (
         "s",
         (5, 7),

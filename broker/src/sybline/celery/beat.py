@@ -7,13 +7,17 @@ import uuid
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
 from itertools import chain
 from typing import Any, Final
 
 from celery import beat
+from celery.utils.time import maybe_make_aware
 from kombu.common import ignore_errors
 
 from sybline import limits
+from sybline.celery.beat_last_run import LastRun
 from sybline.celery.beat_sending import PUBLISH_OPTIONS, TIMEOUT_S, ClusterClock, announce
 from sybline.celery.links import link_of
 from sybline.celery.sending import TaskSender
@@ -23,6 +27,7 @@ from sybline.schedule_headers import (
     CATCH_UP_HEADER,
     CLOCK_HEADER,
     DUE_HEADER,
+    LAST_RUN_HEADER,
     NEXT_HEADER,
     SCHEDULE_HEADER,
 )
@@ -46,6 +51,7 @@ class _Progress:
     times: Timetable | None  # None if the entry decides by itself when it is due.
     since_ms: int  # Occurrences up to this time are catch-ups.
     due_ms: int | None  # The first occurrence that the broker has not confirmed.
+    last_run: LastRun | None = None  # Only without `times`.
     announce_s: float = 0.0
     retry_s: float = 0.0
     failures: int = 0
@@ -128,8 +134,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     def _begin(self, entry: Any) -> _Progress:
         times, now_ms = self.times_of(entry), self._clock.now_ms()
         if times is None:
-            log.warning("beat: %s has a schedule class of its own, so it runs once for each scheduler", entry.name)
-            return _Progress(entry, None, now_ms, now_ms, announce_s=math.inf)
+            ago_ms = int(1000 * (self.app.now() - maybe_make_aware(entry.last_run_at)).total_seconds())
+            return _Progress(entry, None, now_ms, now_ms, LastRun(max(1, now_ms - max(0, ago_ms))))
         # Only Sybline can tell a missed occurrence from one that is older than its schedule.
         is_deduplicated = link_of(self.connection) is not None and not self.app.conf.task_always_eager
         due_ms = times.latest(now_ms, self._catch_up_ms if is_deduplicated else 0) or times.after(now_ms)
@@ -145,6 +151,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             self._disconnect()
             if self._clock.correct(error):
                 return False
+            if progress.last_run is not None and progress.last_run.correct(error):
+                progress.due_ms = self._clock.now_ms()
+                return True
             wait_s = _RETRY_S[min(progress.failures, len(_RETRY_S) - 1)]
             progress.retry_s, progress.failures = self._clock.monotonic_s() + wait_s, progress.failures + 1
             log.warning("beat: Cannot send %s, trying again in %g s: %r", progress.entry.name, wait_s, error)
@@ -155,11 +164,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     def _step(self, progress: _Progress, producer: Any) -> None:
         entry, times, now_ms = progress.entry, progress.times, self._clock.now_ms()
         if times is None:
-            is_due, wait_s = entry.is_due()
-            if is_due:
-                self.apply_async(entry, producer, advance=False)
-                progress.entry = self.reserve(entry)
-            progress.due_ms = now_ms + int(1000 * (wait_s or _SLEEP_S_MAX))
+            self._step_own_class(progress, producer)
             return
         if progress.due_ms is not None and progress.due_ms < now_ms - _OUTAGE_MS:
             progress.due_ms = times.latest(now_ms, self._catch_up_ms) or times.after(now_ms)
@@ -171,6 +176,38 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         else:
             announce(self.app, producer, entry, self._headers(entry, 0, due_ms))
         progress.announce_s = math.inf if progress.due_ms is None else self._clock.monotonic_s() + _ANNOUNCE_S
+
+    def _step_own_class(self, progress: _Progress, producer: Any) -> None:
+        entry, last_run, now_ms = progress.entry, progress.last_run, self._clock.now_ms()
+        assert last_run is not None
+        if progress.is_removed:
+            progress.announce_s = math.inf
+            return
+        is_announcing, condition = progress.announce_s <= self._clock.monotonic_s(), {LAST_RUN_HEADER: last_run.at_ms}
+        wait_ms = last_run.check(partial(self._ask, entry), self._clock.now_ms)
+        if last_run.is_due:
+            due_ms = max(self._clock.now_ms(), last_run.at_ms + 1)
+            progress.was_first = self._send(entry, producer, self._headers(entry, due_ms, None) | condition)
+            last_run.confirm(due_ms)
+        elif is_announcing:
+            announce(self.app, producer, entry, self._headers(entry, 0, None) | condition)
+            last_run.confirm(last_run.at_ms)
+        if is_announcing:
+            progress.announce_s = self._clock.monotonic_s() + _ANNOUNCE_S
+        progress.due_ms = now_ms + wait_ms
+
+    def _ask(self, entry: Any, last_ms: int) -> tuple[bool, int]:
+        """Call `is_due`, with the cluster's time as the schedule's `now()` unless it has a `nowfun` of its own."""
+        schedule, zone = entry.schedule, self.app.timezone
+        entry.last_run_at = datetime.fromtimestamp(last_ms / 1000, zone)
+        if lends_clock := getattr(schedule, "nowfun", True) is None:
+            schedule.nowfun = lambda: datetime.fromtimestamp(self._clock.now_ms() / 1000, zone)
+        try:
+            is_due, wait_s = self.is_due(entry)
+        finally:
+            if lends_clock:
+                schedule.nowfun = None
+        return bool(is_due), math.ceil(1000 * (wait_s or _SLEEP_S_MAX))
 
     def _headers(self, entry: Any, due_ms: int, next_ms: int | None) -> dict[str, Any]:
         times = {DUE_HEADER: due_ms, NEXT_HEADER: next_ms or 0, CLOCK_HEADER: self._clock.now_ms()}

@@ -53,6 +53,11 @@ class DatabaseEntries(Scheduler):
             return Between(times, start_ms, end_ms)
         return Once(due_ms) if due_ms is not None and due_ms < end_ms else _NEVER
 
+    def is_due(self, entry: Any) -> Any:
+        """Any scheduler may have sent a one-off run, and the entries are not read again for that."""
+        has_run = entry.model.one_off and not self.Model.objects.filter(pk=entry.model.pk, enabled=True).exists()
+        return (False, None) if has_run else entry.is_due()
+
     def on_confirmed(self, entry: Any, *, is_enqueued: bool) -> None:
         """Write only single fields, because other schedulers and the application change the same row."""
         from django.db.models import F

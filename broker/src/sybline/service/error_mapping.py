@@ -25,6 +25,7 @@ from sybline.errors import (
 from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.schedule_headers import (
     CLUSTER_TIME_TEXT,
+    LAST_RUN_TEXT,
 )
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
@@ -383,6 +384,9 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.NOT_DEAD_LETTER: _template_mapper("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
     Reason.WRONG_CLOCK: _template_mapper(
         "FAILED_PRECONDITION", CLUSTER_TIME_TEXT + "{1} ms, not {2}: correct the clock that sends the schedule {0}"
+    ),
+    Reason.WRONG_LAST_RUN: _template_mapper(
+        "FAILED_PRECONDITION", LAST_RUN_TEXT + "{1} ms, not {2}: decide again whether the schedule {0} is due"
     ),
     Reason.SCHEDULE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue {0} has no schedule {1}"),
     Reason.HOLDING_QUEUE: _template_mapper(

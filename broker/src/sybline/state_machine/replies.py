@@ -90,6 +90,7 @@ class Reason(StrEnum):
     # delayed exchanges and schedules, from state version 8 on
     HOLDING_QUEUE = "holding_queue"  # (queue; values: its delayed exchange) nothing else may use it
     WRONG_CLOCK = "wrong_clock"  # (schedule; values: the cluster's time, the scheduler's time)
+    WRONG_LAST_RUN = "wrong_last_run"  # (schedule; values: the stored time, the scheduler's)
     SCHEDULE_NOT_FOUND = "schedule_not_found"  # (queue; values: schedule)
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)

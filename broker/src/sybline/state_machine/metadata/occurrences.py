@@ -9,6 +9,7 @@ from sybline.schedule_headers import (
     CATCH_UP_HEADER,
     CLOCK_HEADER,
     DUE_HEADER,
+    LAST_RUN_HEADER,
     NEXT_HEADER,
     SCHEDULE_HEADER,
     SCHEDULE_HEADERS,
@@ -29,6 +30,7 @@ class Occurrence(NamedTuple):
     next_ms: int
     clock_ms: int
     is_catch_up: bool
+    last_ms: int
 
 
 def has_keys_or_schedules(sets: Iterable[bytes]) -> bool:
@@ -66,7 +68,10 @@ def parse_occurrence(find: Callable[[str], object]) -> Occurrence | None:
     due_ms, next_ms = _read_time(find, DUE_HEADER, default=""), _read_time(find, NEXT_HEADER)
     if 0 < next_ms <= due_ms:
         raise ValueError(f"invalid header {NEXT_HEADER}: it must be later than {DUE_HEADER}")
-    return Occurrence(name, due_ms, next_ms, _read_time(find, CLOCK_HEADER), read_flag(find, CATCH_UP_HEADER))
+    last_ms = _read_time(find, LAST_RUN_HEADER)
+    if 0 < due_ms <= last_ms:
+        raise ValueError(f"invalid header {LAST_RUN_HEADER}: it must be earlier than {DUE_HEADER}")
+    return Occurrence(name, due_ms, next_ms, _read_time(find, CLOCK_HEADER), read_flag(find, CATCH_UP_HEADER), last_ms)
 
 
 def _read_time(find: Callable[[str], object], name: str, default: str = "0") -> int:

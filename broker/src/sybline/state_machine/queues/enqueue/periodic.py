@@ -70,7 +70,9 @@ class OccurrenceFilter(DuplicateFilter):
         number, now_ms = part.run.key_number, self._now_ms
         before = writer.stored.get(number, 0)
         names = {each: self._name_in(each, sent.name, number) for each in queues}
-        if not writer.is_rest_rejected(number) and (why := self._check_clock(sent) or self._make_rows_fit(names)):
+        if not writer.is_rest_rejected(number) and (
+            why := self._check_clock(sent) or self._check_last_run(sent, names) or self._make_rows_fit(names)
+        ):
             writer.rejections[number] = KeyRejected(number, why, before)
         rows = {each: (schedules.find(each, names[each]) or Schedule()).without_future(now_ms) for each in queues}
         takers = {
@@ -82,7 +84,8 @@ class OccurrenceFilter(DuplicateFilter):
         for queue, row in rows.items():
             if queue not in takers:
                 self._report_duplicates(number, queue, before, part.run.count)
-            if (changed := self._row_after(sent, queue, row, takers.get(queue))) != row:
+            # A schedule that depends on its last run has no next time, so only its announcements keep it.
+            if (changed := self._row_after(sent, queue, row, takers.get(queue))) != row or sent.last_ms:
                 schedules.put(self._state, queue, names[queue], replace(changed, changed_ms=now_ms))
 
     def _name_in(self, queue: Queue, name: str, number: int) -> str:
@@ -104,9 +107,19 @@ class OccurrenceFilter(DuplicateFilter):
         """A stored time from the future would silence the schedule, and a slow clock would repeat old occurrences."""
         now_ms, clock_ms = self._now_ms, sent.clock_ms or self._now_ms
         is_near = now_ms - limits.SCHEDULE_LATE_MS_MAX <= clock_ms <= now_ms + limits.CLOCK_SKEW_MS_MAX
-        if is_near and sent.due_ms <= now_ms + limits.SCHEDULE_EARLY_MS_MAX:
+        if is_near and max(sent.due_ms, sent.last_ms) <= now_ms + limits.SCHEDULE_EARLY_MS_MAX:
             return None
-        return Rejected(Reason.WRONG_CLOCK, sent.name, (now_ms, sent.clock_ms or sent.due_ms))
+        return Rejected(Reason.WRONG_CLOCK, sent.name, (now_ms, sent.clock_ms or sent.due_ms or sent.last_ms))
+
+    def _check_last_run(self, sent: Occurrence, names: Mapping[Queue, str]) -> Rejected | None:
+        """Of the schedulers that decide on a run after the same last one, only the first succeeds."""
+        if not sent.last_ms:
+            return None
+        rows = filter(None, (schedules.find(each, name) for each, name in names.items()))
+        stored_ms = max((each.without_future(self._now_ms).due_ms for each in rows), default=0)
+        if stored_ms in (0, sent.last_ms):
+            return None
+        return Rejected(Reason.WRONG_LAST_RUN, sent.name, (stored_ms, sent.last_ms))
 
     def _make_rows_fit(self, names: Mapping[Queue, str]) -> Rejected | None:
         lacking = [each for each, name in names.items() if schedules.find(each, name) is None]

@@ -63,6 +63,8 @@ class Schedule(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
 
     def after_dropped(self, sent: Occurrence, now_ms: int) -> "Schedule":
         """Return the row after a publish that it does not accept, which may still bring the next time."""
+        if sent.last_ms > self.due_ms:  # Later schedulers count from the start of the first one.
+            return replace(self, due_ms=sent.last_ms, next_ms=sent.next_ms)
         if sent.next_ms == self.next_ms or 0 < sent.next_ms <= self.due_ms or 0 < sent.due_ms <= self.due_ms:
             return self
         return replace(self, next_ms=sent.next_ms, gaps=self.gaps + (self.overdue_ms(now_ms) > 0))
