@@ -760,6 +760,12 @@ spec:
                     type: integer
                     minimum: 0
                     maximum: 86400
+                  drainTurns:
+                    description: In how many turns a terminating member pauses its busy workers, while the others keep working.
+                      Each turn has an equal share of drainSeconds. Defaults to 1. Needs release 0.8.0.
+                    type: integer
+                    minimum: 1
+                    maximum: 10
               management:
                 description: RabbitMQ's management HTTP API, for its monitors and autoscalers. Members of a release before
                   0.4.0 ignore it. A change triggers a rolling restart.

@@ -19,7 +19,7 @@ from tests.support.amqp import AmqpClient, Channel
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.needs import missing
 from tests.support.releases import SIXTH, installed
-from tests.support.waiting import wait_until
+from tests.support.waiting import wait_for, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -31,6 +31,7 @@ SETTINGS = {"SYBLINE_AMQP__DRAIN_S": "300"}
 @pytest.fixture(scope="module")
 def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("drain"), amqp=True, settings=SETTINGS) as cluster:
+        cluster[3].environment["SYBLINE_AMQP__DRAIN_TURNS"] = "2"
         yield cluster
 
 
@@ -128,6 +129,26 @@ async def test_job_gets_its_request_through_and_its_reply_although_each_is_on_an
         channel.send("basic.ack", delivery_tag=2, multiple=True)
     assert (await orders.client.wait_for_end())["reply_code"] == 320
     assert await asyncio.to_thread(members[1].wait_stopped) == 0
+
+
+async def test_other_members_pause_a_worker_only_in_its_turn(members: Cluster, connect: Connect) -> None:
+    first, first_jobs = await connect(3, WORKER), await start_job(await connect(2, WORKER), "invoices")
+    second, second_jobs = await connect(3, NEIGHBOUR), await start_job(await connect(2, NEIGHBOUR), "photos")
+    await count_ready(second, "photos")  # Member 3 knows both leases.
+    pauses = members[2].log_text().count("amqp_workers_paused")
+    members[3].signal(signal.SIGTERM)
+    await wait_until_paused(members, 2, 1)
+    second.publish("photos", b"second")
+    assert (await second_jobs.receive()).body == b"second"
+    first_jobs.send("basic.ack", delivery_tag=1)
+    assert (await first.client.wait_for_end())["reply_code"] == 320
+    await first_jobs.client.drop()
+    await wait_for(lambda: members[2].log_text().count("amqp_workers_paused") == pauses + 2, what="the second turn")
+    second.publish("photos", b"third")
+    assert await count_ready(second, "photos") == 1
+    second_jobs.send("basic.ack", delivery_tag=2, multiple=True)
+    assert (await second.client.wait_for_end())["reply_code"] == 320
+    assert await asyncio.to_thread(members[3].wait_stopped) == 0
 
 
 async def test_removal_waits_for_a_job_and_a_member_that_stays_after_all_serves_again(tmp_path: Path) -> None:

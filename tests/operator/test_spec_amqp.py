@@ -162,5 +162,6 @@ def test_crd_has_the_defaults_and_limits_of_the_broker() -> None:
     fields = SCHEMA["properties"]["spec"]["properties"]["amqp"]["properties"]
     defaults = {name: field["default"] for name, field in fields.items() if "default" in field}
     assert wanted(amqp=defaults) == wanted()
+    assert fields["drainTurns"]["maximum"] == limits.AMQP_DRAIN_TURNS_MAX
     assert fields["maxConnections"]["maximum"] == limits.AMQP_CONNECTIONS_MAX
     assert f"Defaults to {limits.AMQP_CONNECTIONS_DEFAULT}." in fields["maxConnections"]["description"]

@@ -25,8 +25,8 @@ class Drain:
         if self.task is not None:
             self.task.cancel()
 
-    async def start(self) -> None:
-        self.task = asyncio.create_task(self.amqp.server.wait_for_acks(HANG_S))
+    async def start(self, turns: int = 1) -> None:
+        self.task = asyncio.create_task(self.amqp.server.wait_for_acks(HANG_S, turns))
         await self.pass_time(0)
 
     async def pass_time(self, seconds: float) -> None:

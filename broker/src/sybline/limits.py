@@ -302,6 +302,7 @@ AMQP_LOGIN_FRAME_BYTES_MAX: Final = JWT_BYTES_MAX + 8 * KIB  # The largest frame
 AMQP_LOGIN_BYTES_MAX: Final = 32 * KIB  # The most bytes that a client may send before it has logged in.
 AMQP_DRAIN_S_DEFAULT: Final = 20.0  # The default of `amqp.drain_s`. It fits into CALLS_END_S_MAX.
 AMQP_DRAIN_S_MAX: Final = 86_400.0  # The largest value of `amqp.drain_s`.
+AMQP_DRAIN_TURNS_MAX: Final = 10  # The largest value of `amqp.drain_turns`.
 AMQP_LOGIN_S_MAX: Final = 10.0  # A client has this long for the TLS handshake and the login together.
 AMQP_LOGINS_MAX: Final = 1_024  # The most connections that have not logged in. A further one replaces the oldest.
 AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this long without a leader.

@@ -10,7 +10,7 @@ from tests.support.amqp import Amqp, AmqpClient, Channel
 from tests.support.drain import Drain
 from tests.support.needs import missing
 from tests.support.python_client import total
-from tests.support.waiting import wait_for
+from tests.support.waiting import HANG_S, wait_for
 
 
 @pytest.fixture
@@ -173,3 +173,39 @@ async def test_shared_temporary_queue_behind_a_fanout_starts_no_job(
     await wait_for(lambda: total(amqp.api, "shared"), what="the message is stored")
     await drain.pass_time(1)
     assert (await busy.call("queue.declare", queue="shared", passive=True))["message_count"] == 1
+
+
+async def start_jobs(amqp: Amqp, *users: str) -> list[Channel]:
+    """Start a worker for each user, with a job from the queue of its name."""
+    workers = []
+    for user in users:
+        await amqp.api.add_user(user, "ROOT")
+        workers.append(channel := await consume(await (await amqp.connect(user)).channel(), user))
+        channel.publish(user, b"first")
+        await channel.receive()
+    return workers
+
+
+async def test_worker_gets_jobs_until_the_one_before_it_has_had_time_to_reconnect(amqp: Amqp, drain: Drain) -> None:
+    first, second = await start_jobs(amqp, "ann", "bob")
+    await drain.start(turns=2)
+    assert amqp.server.count().paused == 1
+    first.send("basic.ack", delivery_tag=1)
+    assert (await first.client.wait_for_end())["reply_code"] == 320
+    await drain.pass_time(1)
+    second.publish("bob", b"second")
+    assert (await second.receive()).body == b"second"
+    await drain.pass_time(5)
+    assert amqp.server.count().paused == 1
+    second.send("basic.ack", delivery_tag=2, multiple=True)
+    await drain.expect_end(second.client)
+
+
+async def test_each_turn_has_its_share_of_the_busy_workers_and_of_the_time(amqp: Amqp, drain: Drain) -> None:
+    await start_jobs(amqp, "ann", "bob", "cy", "di", "ed")
+    await drain.start(turns=3)
+    paused = []
+    for seconds in (HANG_S / 3 - 1, 1.5, HANG_S / 3):
+        await drain.pass_time(seconds)
+        paused.append(amqp.server.count().paused)
+    assert paused == [2, 4, 5]

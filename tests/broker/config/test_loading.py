@@ -187,6 +187,7 @@ VALUES = {  # as written: as shown again
     "amqp.server_version": ("3.13.0", "3.13.0"),
     "amqp.max_connections": ("50", "50"),
     "amqp.drain_s": ("900", "900"),
+    "amqp.drain_turns": ("3", "3"),
     "amqp.consumer_timeout_s": ("7200", "7200"),
     "listen.amqp_port": ("6672", "6672"),
     "grpc.engine": ("grpcio", "grpcio"),

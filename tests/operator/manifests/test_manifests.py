@@ -227,7 +227,7 @@ def test_pod_ordinal_is_parsed_only_from_exact_member_pod_names(pod: str, ordina
 
 @pytest.mark.parametrize(("drain_s", "grace_s"), [(0, 40), (20, 40), (900, 920)])
 def test_termination_grace_period_covers_the_amqp_drain_time(drain_s: int, grace_s: int) -> None:
-    desired = wanted(amqp={"enabled": True, "drainSeconds": drain_s})
-    assert broker_settings(desired)["amqp"] == {"enabled": True, "drain_s": drain_s}
+    desired = wanted(amqp={"enabled": True, "drainSeconds": drain_s, "drainTurns": 2})
+    assert broker_settings(desired)["amqp"] == {"enabled": True, "drain_s": drain_s, "drain_turns": 2}
     pod = workload.pod_template(desired)["spec"]
     assert pod["terminationGracePeriodSeconds"] == grace_s

@@ -3,8 +3,9 @@
 The reports are values in the leader's activity table. They are sent between members as arrays, so only append fields.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from enum import IntEnum
+from itertools import chain
 from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
@@ -14,6 +15,7 @@ from sybline.service.activity import ActivityDirectory
 CALLS_MAX: Final = 24  # Of each list in `AwaitedQueues`, so that those of all members fit into one note.
 _DEADLINE_S: Final = 1.0  # Of each request to the leader.
 _STOPS_KEY: Final = msgpack.encode(("drain", "stops"))
+_TURNS_KEY: Final = msgpack.encode(("drain", "turns"))  # Release 0.7.0 ignores it, and pauses all workers at once.
 _AWAITED_KEY: Final = msgpack.encode(("drain", "awaited"))
 
 
@@ -54,6 +56,7 @@ class AwaitedQueues(Struct, array_like=True, frozen=True):
 
 
 _paused: Final = msgpack.Decoder(PausedWorker)
+_turns: Final = msgpack.Decoder(tuple[bytes, WorkerId | None])
 _awaited: Final = msgpack.Decoder(AwaitedQueues)
 
 
@@ -63,13 +66,15 @@ class DrainReports:
     def __init__(self, activity: ActivityDirectory) -> None:
         self._activity = activity
 
-    async def announce_stop(self, process: bytes) -> None:
-        await self._activity.report_values({_STOPS_KEY: process}, _DEADLINE_S)
+    async def announce_stop(self, process: bytes, next_worker: WorkerId | None) -> None:
+        values = {_STOPS_KEY: process, _TURNS_KEY: msgpack.encode((process, next_worker))}
+        await self._activity.report_values(values, _DEADLINE_S)
 
-    async def list_stops(self) -> Sequence[bytes]:
-        """Return the member processes that have announced their stop. Some may have exited."""
-        found = await self._activity.query_values([_STOPS_KEY], lambda: _DEADLINE_S)
-        return found[0] if found else ()
+    async def list_stops(self) -> dict[bytes, WorkerId | None]:
+        """Return the processes that have announced their stop, and maybe exited, with the `next_worker` of each."""
+        stops, *turns = await self._activity.query_values([_STOPS_KEY, _TURNS_KEY], lambda: _DEADLINE_S) or [[]]
+        next_worker = dict(map(_turns.decode, chain(*turns)))
+        return {each: next_worker.get(each) for each in stops}
 
     async def exchange(
         self, workers: Mapping[WorkerId, PausedWorker], awaited: AwaitedQueues

@@ -17,6 +17,7 @@ import structlog
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.drain_reports import CALLS_MAX, AwaitedQueues, DrainReports, PausedWorker, WorkerId, WorkerLoad
+from sybline.amqp.drain_turns import DrainTurns, awaits_turn
 from sybline.amqp.pause import ConnectionPause, request_reconnect
 from sybline.errors import SyblineError
 
@@ -56,6 +57,8 @@ class WorkerDrain:
         self._process = context.gate.multiplexer.scheduler.process
         self._process_bytes = len(self._process)  # Each session's id ends with its process.
         self._stops: set[bytes] = set()
+        self._announced: dict[bytes, WorkerId | None] = {}  # The stops and their turns in the last round.
+        self._turns: DrainTurns | None = None  # While this member drains.
         self._workers: dict[WorkerId, _Worker] = {}
         self._awaited: list[AwaitedQueues] = []
 
@@ -86,22 +89,18 @@ class WorkerDrain:
                 if not is_requested and self._process not in await self._reports.list_stops():
                     return
 
-    async def wait_for_workers(self, within_s: float) -> None:
+    async def wait_for_workers(self, within_s: float, turns: int) -> None:
         """Close each worker's connections to this member once it is idle. Cancel `follow_other_members` first."""
         if not within_s:
             return
-        self._add_stop(self._process)
-        self._update_workers()
-        for connection in self._list_connections().values():
-            if connection.client.pause is None:  # Its session has just ended.
-                request_reconnect(connection)
-        if not self._close_idle_workers():
-            return
-        log.info("amqp_drain_started", workers=len(self._list_waiting()), timeout_s=within_s)
+        self._turns = DrainTurns(turns, self._now_s(), within_s)
         try:
             async with asyncio.timeout(within_s):
+                if not self._move_workers(self._turns):
+                    return
+                log.info("amqp_drain_started", workers=len(self._list_waiting()), timeout_s=within_s)
                 await self._run_round()
-                while self._close_idle_workers():
+                while self._move_workers(self._turns):
                     await asyncio.sleep(_ROUND_S)
                     await self._run_round()
         except TimeoutError:
@@ -112,6 +111,21 @@ class WorkerDrain:
                 first=[f"{each.user}@{each.host}" for each in islice(waiting, _LOGGED_WORKERS_MAX)],
                 advice="they have unacked messages, which may be delivered again; raise amqp.drain_s",
             )
+        finally:
+            self._turns = None
+
+    def _move_workers(self, turns: DrainTurns) -> bool:
+        """Begin a turn if it is time, close the paused workers that are idle, and return whether any is left."""
+        # A stop outlasts its last paused worker by `_LINGER_S`, in which that one gets back to work.
+        if turns.next_worker is not None and (self._process not in self._stops or self._now_s() >= turns.next_s):
+            leaseholders = self._list_leaseholders(self._context.machine().connected_processes())
+            turns.begin_next(name for name, own in self._list_workers_of(self._process).items() if own & leaseholders)
+            self._add_stop(self._process, turns.next_worker)
+            self._update_workers()
+            for connection in self._list_connections().values():
+                if connection.client.pause is None and not awaits_turn(_worker_of(connection), turns.next_worker):
+                    request_reconnect(connection)  # Its session has just ended.
+        return self._close_idle_workers() or turns.next_worker is not None
 
     def _list_waiting(self) -> dict[WorkerId, _Worker]:
         """Return the workers that have an open connection to this member."""
@@ -123,7 +137,7 @@ class WorkerDrain:
 
     def _close_idle_workers(self) -> bool:
         """Close the connections of the workers that hold nothing on any member, and return whether others are left."""
-        leaseholders = self._list_leaseholders()
+        leaseholders = self._list_remote_leaseholders()
         for worker in self._list_waiting().values():
             if self._measure_load(worker, leaseholders) is WorkerLoad.IDLE:
                 for pause in worker.pauses.values():
@@ -138,7 +152,8 @@ class WorkerDrain:
             else:
                 self._awaited = [self._find_awaited_queues()]
         self._update_workers()
-        leaseholders, awaited = self._list_leaseholders(), {each for own in self._awaited for each in own.awaited}
+        leaseholders = self._list_remote_leaseholders()
+        awaited = {each for own in self._awaited for each in own.awaited}
         reply_queues = {reply for own in self._awaited for reply, _ in own.calls}
         for worker in self._workers.values():
             load = self._measure_load(worker, leaseholders) if worker.pauses else WorkerLoad.IDLE
@@ -150,11 +165,12 @@ class WorkerDrain:
         return any(each != self._process for each in self._context.machine().connected_processes())
 
     async def _exchange_reports(self) -> None:
-        if self._process in self._stops:
-            await self._reports.announce_stop(self._process)  # In each round, because a new leader knows none.
-        for process in await self._reports.list_stops():
-            if process not in self._stops and self._context.machine().connections_of_process(process):
-                self._add_stop(process)
+        if self._turns is not None:  # In each round, because a new leader knows none.
+            await self._reports.announce_stop(self._process, self._turns.next_worker)
+        before, self._announced = self._announced, await self._reports.list_stops()
+        for process, next_worker in self._announced.items():
+            is_new = process not in self._stops or next_worker != before.get(process)
+            if is_new and self._add_stop(process, next_worker):
                 log.info("amqp_workers_paused", stopping_member=self._context.machine().member_of_process(process))
         self._update_workers()
         if not self._workers:
@@ -170,17 +186,29 @@ class WorkerDrain:
             worker.reports = reports.get(name, [])
 
     # --- which workers are paused ---
-    def _add_stop(self, process: bytes) -> None:
+    def _list_workers_of(self, process: bytes) -> dict[WorkerId, set[bytes]]:
+        """Return the workers that are connected to a member process, with their sessions on all members."""
         machine, sessions = self._context.machine(), defaultdict[WorkerId, set[bytes]](set)
-        for listed in filter(None, map(machine.connection_of, machine.connections())):
-            sessions[WorkerId.of(listed.info.address, listed.user)].add(listed.session)
-        self._stops.add(process)
-        for name, own in sessions.items():
-            if any(each.endswith(process) for each in own):
-                worker = self._workers.setdefault(name, _Worker())
-                worker.since_s = self._now_s()
-                worker.stops[process] = worker.since_s
+        if machine.connections_of_process(process):
+            for listed in filter(None, map(machine.connection_of, machine.connections())):
+                sessions[WorkerId.of(listed.info.address, listed.user)].add(listed.session)
+        return {name: own for name, own in sessions.items() if any(each.endswith(process) for each in own)}
+
+    def _add_stop(self, process: bytes, next_worker: WorkerId | None) -> bool:
+        """Add the workers whose turn has come, and return whether there are new ones.
+
+        A turn is never taken back, because the stopping member may act on an earlier report that the worker is idle.
+        """
+        has_added = False
+        for name, own in self._list_workers_of(process).items():
+            if awaits_turn(name, next_worker):
+                continue
+            worker = self._workers.setdefault(name, _Worker())
+            if process not in worker.stops:
+                worker.since_s = worker.stops[process] = self._now_s()
                 worker.sessions |= own
+                has_added = True
+        return has_added
 
     def _update_workers(self) -> None:
         """Pause the workers' connections to this member, until the worker has left the stopping members."""
@@ -213,11 +241,14 @@ class WorkerDrain:
         ]
         return max([worker.measure_local_load(), *remote])
 
-    def _list_leaseholders(self) -> set[bytes]:
-        """Return the sessions of the connections to other members that lease messages, if any worker is paused."""
+    def _list_remote_leaseholders(self) -> set[bytes]:
+        others = self._context.machine().connected_processes().keys() - {self._process}
+        return self._list_leaseholders(others if self._workers else ())
+
+    def _list_leaseholders(self, processes: Iterable[bytes]) -> set[bytes]:
+        """Return the sessions of the connections to these member processes that lease messages."""
         machine = self._context.machine()
-        others = machine.connected_processes().keys() - {self._process} if self._workers else ()
-        holders = [holder.consumer for process in others for holder, _ in machine.leases_of_process(process)]
+        holders = [holder.consumer for process in processes for holder, _ in machine.leases_of_process(process)]
         return {each.session for each in filter(None, map(machine.connection_of, holders))}
 
     def _find_awaited_queues(self) -> AwaitedQueues:
@@ -231,11 +262,15 @@ class WorkerDrain:
 
     def _list_waiting_calls(self) -> Iterable[tuple[int, int]]:
         machine, now_ms = self._context.machine(), self._context.api_context.log.now_ms()
-        clients = [each.client for each in self._list_connections().values() if each.is_open]
+        connections = self._list_connections().values()
+        clients = [each.client for each in connections if each.is_open and _worker_of(each) in self._workers]
         return {
             (machine.queue_number(reply), machine.queue_number(queue))
             for client in clients
-            if WorkerId.of(client.wire.address, client.login.account) in self._workers
             for reply, queue in client.requests.list_calls(client.vhost())
             if machine.has_leasable_messages(queue, b"", now_ms)
         }
+
+
+def _worker_of(connection: AmqpConnection) -> WorkerId:
+    return WorkerId.of(connection.client.wire.address, connection.client.login.account)

@@ -91,15 +91,15 @@ class AmqpServer:
         elif self._listener is not None:
             self._listener.close()
 
-    async def wait_for_acks(self, within_s: float) -> None:
+    async def wait_for_acks(self, within_s: float, turns: int = 1) -> None:
         """Stop new deliveries, and close each worker's connections once it has no unacked messages on any member.
 
         AMQP consumers cannot resume on another member (C-6).
         """
         self._stop_admitting()
-        await self._workers.wait_for_workers(within_s)
+        await self._workers.wait_for_workers(within_s, turns)
 
-    async def drain_on_request(self, *, unready_s: float, within_s: float) -> None:
+    async def drain_on_request(self, *, unready_s: float, within_s: float, turns: int) -> None:
         """Drain before each removal of this member, and serve again if it stays. Runs until cancelled.
 
         The port stays open for `unready_s`, so that load balancers first notice that the member is not ready.
@@ -112,7 +112,7 @@ class AmqpServer:
             log.info("amqp_drain_requested")
             self.is_leaving = True
             await asyncio.sleep(unready_s)
-            await self.wait_for_acks(within_s)
+            await self.wait_for_acks(within_s, turns)
             for connection in self._connections:
                 request_reconnect(connection)
             await self._workers.wait_until_request_expires()

@@ -150,8 +150,8 @@ class MemberProcess:
         self._http.rest.requests.open()
         if self._amqp is not None:
             self._amqp.start()
-            unready_s, drain_s = self._settings.grpc.drain_s, self._settings.amqp.drain_s
-            draining = self._amqp.drain_on_request(unready_s=unready_s, within_s=drain_s)
+            unready_s, amqp = self._settings.grpc.drain_s, self._settings.amqp
+            draining = self._amqp.drain_on_request(unready_s=unready_s, within_s=amqp.drain_s, turns=amqp.drain_turns)
             self._tasks.append(supervise(draining, name="drain before a removal", die=end_process))
         log.info("member_started", member=self._member.status().member)
 
@@ -270,16 +270,21 @@ class MemberProcess:
 
         Its consumers cannot resume elsewhere, and their leases would expire while it runs on without them.
         """
-        status, longer_s = self._member.status(), self._settings.amqp.drain_s - limits.AMQP_DRAIN_S_DEFAULT
-        if amqp and longer_s > 0 and status.role == "leader" and not status.peers:
+        longer_s = self._settings.amqp.drain_s - limits.AMQP_DRAIN_S_DEFAULT
+        if amqp and longer_s > 0 and self._is_only_member():
             await asyncio.wait(amqp, timeout=longer_s)
         await self._api.drain(within_s)
+
+    def _is_only_member(self) -> bool:
+        status = self._member.status()
+        return status.role == "leader" and not status.peers
 
     async def _drain_amqp(self) -> None:
         assert self._amqp is not None
         drain_s = 0.0 if self._member.status().removed else self._settings.amqp.drain_s
         ends_s = self._clock.monotonic_s() + limits.CALLS_END_S_MAX + max(0.0, drain_s - limits.AMQP_DRAIN_S_DEFAULT)
-        await self._amqp.wait_for_acks(drain_s)
+        # Without another member, the workers of an early turn would have nowhere to go.
+        await self._amqp.wait_for_acks(drain_s, 1 if self._is_only_member() else self._settings.amqp.drain_turns)
         await self._amqp.drain(max(0.0, ends_s - self._clock.monotonic_s()))
 
     # --- parts ---

@@ -427,7 +427,12 @@ class AmqpSection(Section):
     drain_s: values.AmqpDrainTime = Field(
         default=limits.AMQP_DRAIN_S_DEFAULT,
         description="How long a stopping member waits for the AMQP workers that have unacked messages on any member. "
-        "Set it to the time that a worker needs for all that it has prefetched.",
+        "Set it to the time that a worker needs for all that it has prefetched, times `amqp.drain_turns`.",
+    )
+    drain_turns: values.AmqpDrainTurns = Field(
+        default=1,
+        description="In how many turns a stopping member pauses its busy AMQP workers, while the others keep working. "
+        "Each turn has an equal share of `amqp.drain_s`.",
     )
 
 

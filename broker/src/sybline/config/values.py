@@ -289,6 +289,11 @@ ConnectionAge: TypeAlias = Annotated[
 AmqpDrainTime: TypeAlias = Annotated[
     Seconds, Field(ge=0, le=limits.AMQP_DRAIN_S_MAX), AllowedValues(f"seconds from 0 to {limits.AMQP_DRAIN_S_MAX:g}")
 ]
+AmqpDrainTurns: TypeAlias = Annotated[
+    int,
+    Field(ge=1, le=limits.AMQP_DRAIN_TURNS_MAX),
+    AllowedValues(f"a whole number from 1 to {limits.AMQP_DRAIN_TURNS_MAX}"),
+]
 DrainTime: TypeAlias = Annotated[
     Seconds, Field(ge=0, le=limits.DRAIN_S_MAX), AllowedValues(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
 ]

@@ -138,6 +138,13 @@ class Amqp(SchemaModel):
         minimum=0,
         maximum=86_400,
     )
+    drain_turns: int | None = field(
+        "In how many turns a terminating member pauses its busy workers, while the others keep working. Each turn has "
+        "an equal share of drainSeconds. Defaults to 1. Needs release 0.8.0.",
+        None,
+        minimum=1,
+        maximum=10,
+    )
 
     def settings(self) -> Json:
         """Return the broker's section `amqp`."""
