@@ -1,7 +1,7 @@
 """Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
 
     python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N] [--expressions]
-        [--queues N] [--prefetch N…] [--sequential] [--bulk]
+        [--queues N] [--prefetch N…] [--sequential] [--bulk] [--job-figures]
 
 The three clusters run at the same time on one core, so that a change in that core's speed hits all of them. Each gets a
 fleet that saturates it, on the other cores. A fixed rate tells nothing here: each cluster gets the same CPU time.
@@ -31,6 +31,7 @@ from tests.bench.peers.scenarios import IN_GO, Setup, tell
 from tests.bench.peers.sybline import Sybline, SyblineMembers
 from tests.bench.report import Report
 from tests.support import installing
+from tests.support.filter_model import call_as
 
 VHOST = "bench/other"
 OLD, DEFAULT, OTHER = SIDES = ("commit", "default vhost", "other vhost")
@@ -57,6 +58,12 @@ async def _use_expressions(members: SyblineMembers, vhost: str) -> None:
         await accounts.CreateUser(user, metadata=client.metadata, timeout=CALL_S)
         request = accounts_pb2.SetPermissionsRequest(username=members.user, permissions=EXPRESSIONS)
         await accounts.SetPermissions(request, metadata=(*client.metadata, (VHOST_KEY, vhost)), timeout=CALL_S)
+
+
+async def _count_jobs(members: SyblineMembers, queues: int) -> None:
+    async with await members.client() as client:
+        for number in range(queues):
+            await call_as(client, "ConfigureQueue", name=f"flow-{queues}-{number}", options={"job_figures": "always"})
 
 
 async def _check_vhost_was_used(members: SyblineMembers) -> None:
@@ -110,6 +117,8 @@ async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list
     assert setup.seconds is not None
     results = defaultdict(list)
     loads = {f"prefetch {each}": (f"-queues={arguments.queues}", f"-prefetch={each}") for each in arguments.prefetch}
+    if arguments.job_figures:
+        loads = {title: (*flags, "-job=shop.tasks.send_invoice") for title, flags in loads.items()}
     if arguments.sequential:
         loads["sequential publishes"] = fleet.SEQUENTIAL
     async with aclosing(_clusters(arguments, setup, SIDES)) as clusters:
@@ -120,6 +129,8 @@ async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list
                 await _use_expressions(brokers[OTHER], VHOST)
             # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.
             await _run_all(brokers, setup, 1.0, next(iter(loads.values())))
+            if arguments.job_figures:
+                await _count_jobs(brokers[DEFAULT], arguments.queues)
             for title, flags in loads.items():
                 results[f"{protocol}, {title}"].append(await _run_all(brokers, setup, setup.seconds, flags))
             await _check_vhost_was_used(brokers[OTHER])
@@ -172,6 +183,7 @@ def main() -> int:
         "--prefetch", type=integer_parser(1, PREFETCH), nargs="+", default=[10], help="of the fleet (default: 10)"
     )
     parser.add_argument("--sequential", action="store_true", help="also measure one publish at a time")
+    parser.add_argument("--job-figures", action="store_true", help="turn them on in this tree's default vhost")
     parser.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")
     arguments = parser.parse_args()
     prepare_process()

@@ -38,6 +38,9 @@ func newIDs() (id, traceparent string) {
 func newHeaders() map[string]string {
 	id, traceparent := newIDs()
 	headers := map[string]string{"message-id": id, "content-type": contentType, "traceparent": traceparent, "event": eventType}
+	if *job != "" {
+		headers["type"] = *job
+	}
 	if *unique {
 		headers["x-deduplication-header"] = id
 	}

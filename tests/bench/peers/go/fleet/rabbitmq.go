@@ -54,7 +54,7 @@ func (rabbitMQClient) publisher(address, queue string) (func([]byte) error, erro
 		defer cancel()
 		id, traceparent := newIDs()
 		sent, err := channel.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
-			DeliveryMode: amqp.Persistent, Body: body, MessageId: id, ContentType: contentType,
+			DeliveryMode: amqp.Persistent, Body: body, MessageId: id, ContentType: contentType, Type: *job,
 			Headers: amqp.Table{"traceparent": traceparent, "event": eventType},
 		})
 		if err == nil {
