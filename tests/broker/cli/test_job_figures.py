@@ -168,6 +168,17 @@ async def test_consumers_and_fetches_over_grpc_are_counted_and_an_expired_lease_
     assert await outcomes(api) == {"consumed": (1, 0, 0, 0), "fetched": (1, 0, 0, 0), "forgotten": (0, 0, 0, 1)}
 
 
+async def test_names_are_those_that_filters_know(api, broker, worker):
+    await worker.send(INVOICE * 3)
+    await broker.publish("q", b"", {"task": INVOICE})
+    await publish(worker.channel, "q", b"", message_type="order.created")
+    await publish(worker.channel, "q", b"", headers={"__TypeId__": "com.shop.Order"})
+    await publish(worker.channel, "q", b"", content_type="text/plain")
+    for _ in range(5):
+        await worker.run()
+    assert (await outcomes(api)).keys() == {INVOICE * 3, INVOICE, "order.created", "com.shop.Order", ""}
+
+
 async def test_job_of_a_dead_worker_is_retried_and_then_failed_but_not_that_of_a_closed_channel(amqp, api, worker):
     await worker.send("crash")
     await worker.channel.call("basic.get", queue="q")

@@ -46,6 +46,11 @@ def _list_present_properties(flags: bytes) -> tuple[tuple[str, int], ...]:
     return tuple((name, size) for name, size in _SIZES.items() if bits & _FLAGS[name])
 
 
+def has_property(flags: bytes, name: str) -> bool:
+    """Return whether the first two bytes of encoded properties announce this one."""
+    return bool(int.from_bytes(flags) & _FLAGS[name])
+
+
 def split_properties(data: bytes) -> dict[str, bytes]:
     """Return the encoded value of each property that is present, without its length. The headers are not checked.
 

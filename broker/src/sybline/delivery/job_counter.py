@@ -1,10 +1,10 @@
 """Counts the jobs that this member delivers from queues with `job_figures`, outside the log (ADR-0056).
 
-A delivery starts a run. Its ack, nack or reject ends the run, and is counted once it is committed.
+A delivery starts a run. Its ack, nack or reject ends the run.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
@@ -18,7 +18,7 @@ from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import Ack, Enqueue, EnqueueMigrated, Nack, Reject
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AckResult, Enqueued, PartlyEnqueued
+from sybline.state_machine.replies import Enqueued, PartlyEnqueued
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import (
     ACKED,
@@ -151,38 +151,23 @@ class JobCounter:
         return jobs.names[key]
 
     # --- outcomes ---
-    def watch_settlement(self, command: Ack | Nack | Reject, on_outcome: OnOutcome) -> OnOutcome:
-        """End the runs that a command names, and return the callback that counts them."""
-        holder = command.caller.queue_key(command.queue), command.caller.consumer
-        if not (runs := self.running.get(holder)):
-            return on_outcome
-        # A redelivery may follow in the same commit, so the runs must leave now.
-        ended = {position: runs.pop(position) for position in _find_positions(runs, command.ranges)}
-        self._runs -= len(ended)
-        if isinstance(command, Nack) and command.undelivered:
-            return on_outcome
-        return partial(self._count_settlement, holder, command, ended, self._clock.monotonic_s(), on_outcome)
-
-    def _count_settlement(
-        self,
-        holder: _Holder,
-        command: Ack | Nack | Reject,
-        ended: dict[int, _Run],
-        ended_s: float,
-        on_outcome: OnOutcome,
-        outcome: Outcome,
-    ) -> None:
-        if type(outcome) is AckResult:
-            for position in _find_positions(ended, outcome.failed) if outcome.failed else ():
-                ended.pop(position)[0][UNKNOWN] += 1
-            verdict = ACKED if type(command) is Ack else FAILED if isinstance(command, Reject) else None
-            for totals, began_s, nacked, _ in ended.values():
-                totals[nacked if verdict is None else verdict] += 1
-                _observe(totals, RUN, int((ended_s - began_s) * 1000))
-        else:  # The consumer may try again.
-            self.running[holder] = ended | self.running.get(holder, {})
-            self._runs += len(ended)
-        on_outcome(outcome)
+    def on_settled(self, command: Ack | Nack | Reject) -> None:
+        """End the runs that a command names. If it is never committed, the next run of those jobs counts as well."""
+        if not (runs := self.running.get((command.caller.queue_key(command.queue), command.caller.consumer))):
+            return
+        verdict = ACKED if type(command) is Ack else FAILED if isinstance(command, Reject) else None
+        now_s, has_run = self._clock.monotonic_s(), not (isinstance(command, Nack) and command.undelivered)
+        for each in command.ranges:
+            named: Iterable[int] = range(each.position, each.position + each.count)
+            if each.count > len(runs):  # A client may name far more messages than it holds.
+                named = [position for position in runs if position in named]
+            for position in named:
+                if (run := runs.pop(position, None)) is not None:
+                    self._runs -= 1
+                    if has_run:
+                        totals, began_s, nacked, _ = run
+                        totals[nacked if verdict is None else verdict] += 1
+                        _observe(totals, RUN, int((now_s - began_s) * 1000))
 
     def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
         """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
@@ -259,19 +244,3 @@ def _observe(totals: list[int], histogram: int, duration_ms: int) -> None:
     totals[at] += 1
     if duration_ms > 0:  # A job may run before its eta, and a member's estimate of log time may be behind.
         totals[at + BUCKETS] += duration_ms
-
-
-class _Range(Protocol):
-    @property
-    def position(self) -> int: ...
-    @property
-    def count(self) -> int: ...
-
-
-def _find_positions(runs: dict[int, _Run], ranges: Sequence[_Range]) -> list[int]:
-    """Return the ids of the runs in these disjoint ranges. A client may name far more messages than it holds."""
-    found: list[int] = []
-    for each in ranges:
-        named = range(each.position, each.position + each.count)
-        found += filter(runs.__contains__, named) if len(named) <= len(runs) else filter(named.__contains__, runs)
-    return found

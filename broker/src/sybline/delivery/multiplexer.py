@@ -170,7 +170,7 @@ class Multiplexer:
         elif isinstance(command, _NAMES_MESSAGES):
             weight += len(command.ranges)
             if self.jobs.running and not isinstance(command, FreeUniqueKeys):
-                on_outcome = self.jobs.watch_settlement(command, on_outcome)
+                self.jobs.on_settled(command)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
         self._submitted += 1
         if self._submitted == _BUSY_COMMANDS:

@@ -8,7 +8,10 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from sybline import limits
+from sybline.amqp_codec.fields import with_length_prefix
+from sybline.amqp_codec.properties import has_property
 from sybline.service.header_sets import PROPERTY_HEADERS, HeaderLookup
+from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.util.text import cut_to_bytes
 
 _BODY: Final = "body:"  # Marks a field of a JSON body. Other places are headers.
@@ -38,8 +41,9 @@ FRAMEWORKS: Final = {
     "Spring": Framework("__TypeId__", "message-id", "x-exception-message"),
     "AMQP": Framework("type", "message-id", "x-exception-message"),
 }
-_PLAIN: Final = (FRAMEWORKS["AMQP"],)  # Trying the others takes most of the time for a message that has no name.
-_NAMING_HEADERS: Final = re.compile(b"|".join(each.name.encode() for each in FRAMEWORKS.values() if each not in _PLAIN))
+_NAMING_HEADERS: Final = re.compile(
+    b"|".join(re.escape(with_length_prefix(each.name.encode(), 1)) for each in FRAMEWORKS.values())
+)
 
 
 class _Options(msgspec.Struct):
@@ -135,8 +139,7 @@ class MessageContent:
     def _find_framework(self) -> tuple[Framework, str]:
         """Return the message's framework, and the name of the job."""
         if self._framework is None:
-            is_plain = self.body[:1] != b"{" and not _NAMING_HEADERS.search(self.stored_headers)
-            for framework in _PLAIN if is_plain else FRAMEWORKS.values():
+            for framework in FRAMEWORKS.values():
                 self._framework = framework, self._read(framework.name)
                 if self._framework[1]:
                     break
@@ -160,6 +163,13 @@ class MessageContent:
         """Return the error that the framework has recorded in the message, or "" if there is none."""
         text = self._read(self._find_framework()[0].error)
         return cut_to_bytes(_summarize_traceback(text), limits.NACK_ERROR_BYTES_MAX)
+
+
+def may_have_name(body: memoryview, stored_headers: bytes) -> bool:
+    """Return False if a quick search shows that a message has no job name."""
+    if _NAMING_HEADERS.search(stored_headers) or (body and body[0] == ord("{")):
+        return True
+    return is_amqp_header_set(stored_headers) and has_property(stored_headers[1:3], "type")
 
 
 def _decode_json(body: bytes | memoryview) -> _JsonBody:

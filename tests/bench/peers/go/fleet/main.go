@@ -30,7 +30,7 @@ var (
 	consumers  = flag.Int("consumers", 50, "connections that ack each message separately")
 	groups     = flag.Int("groups", 0, "give each message of a Publish RPC one of so many groups, at random")
 	unique     = flag.Bool("unique", false, "give each message of a Publish RPC a unique key of its own")
-	job        = flag.String("job", "", "give each message this job name, as its type")
+	job        = flag.String("job", "", "give each message this job name, in Celery's header")
 	prefetch   = flag.Int("prefetch", 10, "unacked messages per consumer")
 	rate       = flag.Float64("rate", 0, "messages per second, at random times; 0: as many as the consumers take")
 	seconds    = flag.Float64("seconds", 3, "length of each measured phase")

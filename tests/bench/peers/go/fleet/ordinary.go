@@ -39,7 +39,7 @@ func newHeaders() map[string]string {
 	id, traceparent := newIDs()
 	headers := map[string]string{"message-id": id, "content-type": contentType, "traceparent": traceparent, "event": eventType}
 	if *job != "" {
-		headers["type"] = *job
+		headers["task"] = *job
 	}
 	if *unique {
 		headers["x-deduplication-header"] = id

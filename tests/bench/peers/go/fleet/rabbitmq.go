@@ -53,9 +53,12 @@ func (rabbitMQClient) publisher(address, queue string) (func([]byte) error, erro
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		id, traceparent := newIDs()
+		headers := amqp.Table{"traceparent": traceparent, "event": eventType}
+		if *job != "" {
+			headers["task"] = *job
+		}
 		sent, err := channel.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
-			DeliveryMode: amqp.Persistent, Body: body, MessageId: id, ContentType: contentType, Type: *job,
-			Headers: amqp.Table{"traceparent": traceparent, "event": eventType},
+			DeliveryMode: amqp.Persistent, Body: body, MessageId: id, ContentType: contentType, Headers: headers,
 		})
 		if err == nil {
 			var confirmed bool
