@@ -175,9 +175,7 @@ class BrokerClients:
             intake=self._intake,
             counters=self._counters,
             handle_piggybacked_request=lambda note: note,
-            group_commit=GroupCommit(
-                node.group_commit.wait_s, host.clock.monotonic_s, is_disk_slow=lambda: node.is_disk_slow
-            ),
+            group_commit=GroupCommit(node.group_commit.wait_s, host.clock.monotonic_s),
         )
         self._proposals = Proposals(
             origin=1 + host.rng.getrandbits(62), route=self._route, clock=host.clock, observer=NoObserver()

@@ -24,7 +24,7 @@ from sybline.replication.interface import Membership, ReplicatedState
 from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.divergence import Diverged
-from sybline.replication.raft.group_commit import HOLD_S, GroupCommit
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
 from sybline.replication.raft.node import CheckpointThresholds
 from sybline.replication.raft.peer_features import PeerFeatures
@@ -214,7 +214,7 @@ class Host:
         journal.watch(self._checker, self.member)
         self.disk.faults.read_error = rate
         application = self._application(self)
-        work = SimpleNamespace(start=self._in_background, is_slow=manner.linger_s >= HOLD_S) if manner.threads else None
+        work = SimpleNamespace(start=self._in_background) if manner.threads else None
         kind = Hasty if manner.hasty else WatchedNode
         self.node = kind(
             member=self.member,
@@ -229,9 +229,7 @@ class Host:
             file_thread=work,
             checkpoint=manner.checkpoint,
             scrub_interval_s=SCRUB_INTERVAL_S if manner.recovers else limits.SCRUB_INTERVAL_S_DEFAULT,
-            group_commit=GroupCommit(
-                manner.linger_s, self.clock.monotonic_s, is_disk_slow=lambda: self.node.is_disk_slow
-            ),
+            group_commit=GroupCommit(manner.linger_s, self.clock.monotonic_s),
             awaits_commit=lambda: manner.awaits_commits,
             features=PeerFeatures(
                 health_reports=lambda _peer: manner.checks_health,

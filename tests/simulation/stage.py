@@ -94,7 +94,7 @@ class Stage:
             listener=_Silent(),
             checkpoint=CheckpointThresholds(entries=40) if member in self._forgetful else FAR,
             checker=self.checker,
-            sync_thread=SimpleNamespace(start=_at_once, is_slow=False) if self._forgetful else None,
+            sync_thread=SimpleNamespace(start=_at_once) if self._forgetful else None,
             file_thread=SimpleNamespace(start=lambda run, done: self._background[member].append((run, done))),
         )
         for other in MEMBERS:

@@ -300,22 +300,6 @@ def test_membership_change_completes_even_if_the_next_change_starts_before_the_r
     assert made == [first]
 
 
-def test_leader_asks_for_a_tick_when_its_own_sync_has_released_a_held_batch() -> None:
-    stage, node = leading_stage()
-    node.group_commit._is_disk_slow, node.group_commit._expected = lambda: True, CALLERS
-    node.group_commit.wait_s = 0.0
-    node.flush = lambda: None
-    node.propose(TAG.pack(7), pytest.fail)
-    node.group_commit.end_linger()
-    node.tick()
-    stage.exchange(1, 2)
-    stage.exchange(1, 3)
-    del node.flush
-    node.propose(TAG.pack(7), pytest.fail)
-    assert node.tick() == 0
-    assert (node.group_commit.is_held, node.applied_index) == (True, node.journal.last)
-
-
 def test_urgent_proposal_skips_the_linger_of_the_current_batch_only() -> None:
     commit = GroupCommit(1.0, iter(range(100)).__next__)  # The event loop is always busy.
     for now_s in (0.0, 0.5):

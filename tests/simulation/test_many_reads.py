@@ -40,7 +40,7 @@ def led_by_one() -> Stage:
 
 def test_read_index_requests_do_not_each_resend_entries_to_a_slow_follower() -> None:
     stage = led_by_one()
-    stage.nodes[3]._sync_thread = SimpleNamespace(start=lambda *_, is_awaited: None, is_slow=True)
+    stage.nodes[3]._sync_thread = SimpleNamespace(start=lambda *_, is_awaited: None)  # its disk takes its time
     for _ in range(10):
         stage.nodes[1].queue_command(bytes(100_000), lambda _result, _error: None)
     stage.nodes[1].tick()

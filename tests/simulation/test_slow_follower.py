@@ -23,9 +23,7 @@ def stage_with_a_slow_follower() -> tuple[Stage, list[tuple[Work, Work]]]:
         for member in (2, 3, 4, 5):
             stage.exchange(LEADER, member)
     syncs: list[tuple[Work, Work]] = []
-    stage.nodes[SLOW]._sync_thread = SimpleNamespace(
-        start=lambda run, done, *, is_awaited: syncs.append((run, done)), is_slow=True
-    )
+    stage.nodes[SLOW]._sync_thread = SimpleNamespace(start=lambda run, done, *, is_awaited: syncs.append((run, done)))
     stage.propose(LEADER, 3)
     stage.deliver((LEADER, SLOW), 1)
     assert len(syncs) == 1

@@ -32,12 +32,6 @@ class IterationScheduler:
         if self._soon is None and not self._stopped:
             self._soon = self._loop.call_soon(self._run_iteration)
 
-    def run_now(self) -> None:
-        """Run without waiting for the next iteration of the event loop. No run may be in progress."""
-        if self._soon is not None:
-            self._soon.cancel()
-        self._run_iteration()
-
     def stop(self) -> None:
         """Cancel all scheduled runs."""
         self._stopped = True

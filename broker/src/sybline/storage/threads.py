@@ -70,11 +70,6 @@ class Worker:
     def is_busy(self) -> bool:
         return self._jobs_running > 0
 
-    @property
-    def is_slow(self) -> bool:
-        """Return whether the latest job took too long for the event loop to wait for the next."""
-        return self.seconds_taken >= QUICK_S
-
     def start(self, run: Callable[[], object], done: Callable[[], None], *, is_awaited: bool = False) -> None:
         """Call `run` in the thread, then `done` on the loop. If `run` fails, the member stops.
 
@@ -82,7 +77,7 @@ class Worker:
         by then, call `done` synchronously, which is cheaper than another loop iteration.
         """
         self._jobs_running += 1
-        work = _Work(run, done, is_awaited=is_awaited and not self.is_slow)
+        work = _Work(run, done, is_awaited=is_awaited and self.seconds_taken < QUICK_S)
         self._started.put(work)
         if work.is_awaited:
             has_run = work.has_run.acquire(timeout=QUICK_S)

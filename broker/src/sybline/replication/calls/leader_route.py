@@ -262,7 +262,7 @@ class LeaderRoute:
         `callers` is the number of local commands that await a reply.
         """
         if self._group_commit.waiting and self._group_commit.should_linger(
-            now_s, in_flight=self._count_forwarded(callers), is_blocked=self._node.is_syncing_for_commit
+            now_s, in_flight=self._count_forwarded(callers)
         ):
             return
         proposed = self._group_commit.waiting  # counts callers, not the batches that `before_forward` makes of them

@@ -10,7 +10,6 @@ from functools import partial
 from random import Random
 from typing import Final, Protocol
 
-from sybline import limits
 from sybline.clock import Clock
 from sybline.errors import FailStop
 from sybline.membership import quorums
@@ -31,8 +30,6 @@ from sybline.storage.threads import Worker
 
 PROPOSALS_MAX: Final = 100_000  # in the library's queue; the leader's intake bounds their bytes
 STORAGE_ERRORS: Final = (CorruptData, LogRangeError, OSError)
-_SLOW_SYNCS_MIN: Final = 16  # A fast disk seldom has this many slow syncs in a row, even on a busy machine.
-_SMALL_SYNC_BYTES: Final = 256 * limits.KIB  # A larger sync is slow on any disk.
 
 
 def storage_failure(error: Exception) -> FailStop:
@@ -112,7 +109,6 @@ class RaftCore(SyncObjAdapter):
         self._write_sent = write_sent
         self._syncing: SyncBatch | None = None
         self.syncs_ended = 0
-        self._slow_syncs = 0  # This many syncs in a row were small, and followed a slow one.
         self._outbox: list[tuple[int, RaftMessage]] = []  # messages that wait for the next sync
         self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
         self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
@@ -227,16 +223,6 @@ class RaftCore(SyncObjAdapter):
         return self._syncing is not None
 
     @property
-    def is_syncing_for_commit(self) -> bool:
-        """Return whether a sync is in progress, and the other members have not committed its entries without it."""
-        return self._syncing is not None and self.commit_index <= self.journal.durable
-
-    @property
-    def is_disk_slow(self) -> bool:
-        """Return whether even small syncs take long, as on a network disk."""
-        return self._slow_syncs >= _SLOW_SYNCS_MIN
-
-    @property
     def can_sync(self) -> bool:
         """Return whether entries or messages await a sync, and none is in progress."""
         return self._syncing is None and (self.journal.pending_bytes > 0 or bool(self._outbox))
@@ -273,7 +259,6 @@ class RaftCore(SyncObjAdapter):
         if not (self.journal.pending_bytes or self._outbox or probe):
             return
         messages, self._outbox = self._outbox, []
-        is_small = self.journal.pending_bytes < _SMALL_SYNC_BYTES
         batch = self.journal.begin_sync() or (self.journal.begin_disk_probe() if probe else None)
         if batch is None:
             self._send_held_messages(messages)
@@ -287,7 +272,6 @@ class RaftCore(SyncObjAdapter):
             # A leader with followers does not block on the sync, because they work in parallel. A follower blocks,
             # because the leader waits for its response, and so does a single voter, which commits nothing before it.
             is_awaited = self.role_number != LEADER or not self.voting_peers
-            self._slow_syncs = self._slow_syncs + 1 if is_small and self._sync_thread.is_slow else 0
             self._sync_thread.start(
                 partial(self._run_sync, batch), partial(self._end_sync, batch), is_awaited=is_awaited
             )

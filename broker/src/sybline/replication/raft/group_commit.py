@@ -11,9 +11,6 @@ Proposals therefore linger only if both conditions hold (ADR-0013):
 
 The linger is also capped by CPU time used, which passes more slowly on a CPU-throttled member, so that such a member
 still gets large batches. An urgent proposal ends the linger (ADR-0031).
-
-A slow disk sets the pace of a busy member instead (ADR-0054). All proposals, urgent ones too, are held for the commit
-in progress. Then they are flushed at once, unless there are so many callers that lingering pays.
 """
 
 import math
@@ -24,8 +21,6 @@ from sybline import limits
 
 # The expected batch size decays by this factor with each flush, because callers return in groups of all sizes.
 EXPECTED_KEPT: Final = 0.9
-HOLD_S: Final = 0.02  # After a flush, proposals are held at most this long, because a disk or a peer may hang.
-MANY_CALLERS: Final = 32  # With this many callers, proposals also linger on a slow disk.
 
 
 class GroupCommit:
@@ -39,37 +34,22 @@ class GroupCommit:
         "_cpu_s",
         "_ends_s",
         "_expected",
-        "_flushed_s",
-        "_flushed_work_s",
-        "_is_disk_slow",
         "_last",
-        "_paced_until_s",
         "_work_s",
         "_worked_s",
-        "is_held",
         "is_lingering",
         "is_urgent",
         "wait_s",
         "waiting",
     )
 
-    def __init__(
-        self,
-        wait_s: float,
-        work_s: Callable[[], float],
-        cpu_s: Callable[[], float] = lambda: 0.0,
-        is_disk_slow: Callable[[], bool] = lambda: False,
-    ) -> None:
+    def __init__(self, wait_s: float, work_s: Callable[[], float], cpu_s: Callable[[], float] = lambda: 0.0) -> None:
         """`wait_s` is the longest linger time. `work_s` and `cpu_s` return the busy and CPU time of the event loop."""
         self.wait_s = wait_s
         self._work_s = work_s
         self._cpu_s = cpu_s
-        self._is_disk_slow = is_disk_slow
         self.is_lingering = False  # whether the pending proposals are lingering
-        self.is_held = False  # They wait for the commit in progress, and not for more proposals.
-        self._paced_until_s = -math.inf  # The disk sets the pace until this time.
-        self._flushed_s = self._flushed_work_s = 0.0  # The time of the last flush, and `work_s` at that time.
-        self.is_urgent = False  # One of the pending proposals must not wait for more.
+        self.is_urgent = False  # whether one of them must not linger
         self.waiting = 0  # number of pending proposals
         self._ends_s = -math.inf  # when they are flushed at the latest
         self._cpu_ends_s = 0.0  # the same in CPU time
@@ -82,8 +62,6 @@ class GroupCommit:
     @property
     def due_s(self) -> float:
         """Return when the next tick is needed, or inf if no proposals are lingering."""
-        if self.is_held:
-            return self._paced_until_s
         return min(self._ends_s, self._check_s) if self.is_lingering else math.inf
 
     def on_proposal(self, *, in_flight: int, is_urgent: bool = False) -> None:
@@ -93,30 +71,19 @@ class GroupCommit:
             self._arrived_in_flight += 1
         if is_urgent:
             self.end_linger()
-        elif self.is_lingering and not self.is_held and not self._expects_more_proposals(in_flight):
+        elif self.is_lingering and not self._expects_more_proposals(in_flight):
             self.is_lingering = False  # all expected callers have proposed
 
     def end_linger(self) -> None:
-        """Stop waiting for more proposals, so that the pending ones are flushed as soon as they are not held."""
+        """Stop lingering, so that any pending proposals are flushed without delay."""
         if self.waiting:
-            self.is_lingering, self.is_urgent, self._ends_s = self.is_held, True, -math.inf
+            self.is_lingering, self.is_urgent, self._ends_s = False, True, -math.inf
 
     def _expects_more_proposals(self, in_flight: int) -> bool:
         return in_flight > 0 or self.waiting < self._expected
 
-    def should_linger(self, now_s: float, *, in_flight: int, is_blocked: bool = False) -> bool:
-        """Return whether the pending proposals should wait, instead of being flushed now.
-
-        With `is_blocked`, a commit is in progress that they could not overtake. Call this again when that changes.
-        """
-        is_paced = now_s < self._paced_until_s
-        self.is_held = is_paced and is_blocked
-        if self.is_held:
-            self.is_lingering = True
-            return True
-        if is_paced and self._expected < MANY_CALLERS:
-            self.is_lingering = False
-            return False
+    def should_linger(self, now_s: float, *, in_flight: int) -> bool:
+        """Return whether the pending proposals should wait for more, instead of being flushed now."""
         self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more_proposals(in_flight)
         if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()
@@ -129,7 +96,7 @@ class GroupCommit:
 
     def clear_pending(self) -> None:
         """Record that no proposal is pending any more."""
-        self.is_lingering = self.is_held = self.is_urgent = False
+        self.is_lingering = self.is_urgent = False
         self.waiting = 0
 
     def on_flush(self, commands: int, now_s: float, *, in_flight: int) -> None:
@@ -141,6 +108,3 @@ class GroupCommit:
         if self._expected > 1:  # A lone caller never lingers, so it need not pay for these system calls.
             self._checked_s, self._worked_s = now_s, self._work_s()
             self._cpu_ends_s = self._cpu_s() + limits.GROUP_COMMIT_CPU_S
-            was_busy = 2 * (self._worked_s - self._flushed_work_s) >= now_s - self._flushed_s
-            self._paced_until_s = now_s + HOLD_S if was_busy and self._is_disk_slow() else -math.inf
-            self._flushed_s, self._flushed_work_s = now_s, self._worked_s

@@ -170,8 +170,7 @@ class RaftNode(RaftCore):
             self.run_tick()
         except STORAGE_ERRORS as error:
             raise storage_failure(error) from error
-        is_released = self.group_commit.is_held and self.commit_index == self.journal.last  # by a sync in this tick
-        if is_released or self.applied_index < self.commit_index:
+        if self.applied_index < self.commit_index:
             return 0.0
         if self.role_number == LEADER:
             due_s = min(self.replicator.heartbeat_due_s, self.replicator.notice_due_s)

@@ -56,11 +56,7 @@ class ProposalQueue:
         core = self._core
         may_append = core.role_number == LEADER and not self._leadership.is_transferring
         in_flight = core.journal.last - core.commit_index
-        if (
-            may_append
-            and self._group_commit.waiting
-            and self._group_commit.should_linger(now_s, in_flight=in_flight, is_blocked=in_flight > 0)
-        ):
+        if may_append and self._group_commit.waiting and self._group_commit.should_linger(now_s, in_flight=in_flight):
             return
         expected = self._group_commit.waiting  # counts callers, not the batches that `before_append` makes of them
         if may_append:
