@@ -48,6 +48,12 @@ class RedisServer:
         """Return where it listens."""
         return "127.0.0.1", self.port
 
+    @property
+    def pid(self) -> int:
+        """Return the id of the running process."""
+        assert self._process is not None
+        return self._process.pid
+
     def start(self) -> "RedisServer":
         """Start it, and return when it takes connections."""
         with (self._directory / "redis.log").open("ab") as log:

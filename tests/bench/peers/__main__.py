@@ -29,6 +29,7 @@ from sybline.cli.arguments import integer_parser, seconds
 from tests.bench import machine
 from tests.bench.peers import fleet, network_disk, page, plans, table
 from tests.bench.peers.brokers import Broker
+from tests.bench.peers.redis_node import RedisNode
 from tests.bench.peers.scenarios import Scenario, Setup, tell
 from tests.bench.peers.sybline import Sybline
 from tests.bench.peers.table import Column, Row
@@ -51,7 +52,9 @@ def install(names: Collection[str], python: Path, release: str | None, *, is_slo
     makes: dict[str, Make] = {"sybline": functools.partial(Sybline, python)}
     if release:
         makes["release"] = functools.partial(Sybline, python, release)
-    peers = set(names) - set(plans.OURS)
+    if "redis" in names and _installed(lambda _: Path(installing.find_tool("redis-server")), "Redis"):
+        makes["redis"] = RedisNode
+    peers = set(names) - {*plans.OURS, "redis"}
     if peers and _installed(installing.install_python_clients, "all peers, and Sybline over AMQP") is None:
         peers.clear()
     if "sybline-amqp" in peers:
@@ -159,7 +162,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     python = (python or Path(sys.executable)).absolute()
     names, is_slow = (
         {name for part in plan if part.scenarios for name in part.brokers},
-        arguments.plan == network_disk.PLAN,
+        arguments.plan in (network_disk.PLAN, network_disk.WORKERS_PLAN),
     )
     makes = install(names, python, arguments.release, is_slow=is_slow)
     setup = Setup(directory, _installed(installing.build_go_programs, "Go clients"), arguments.seconds)
@@ -208,9 +211,11 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--plan", choices=plans.PLANS, default="headline", help="see plans.py (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
-    parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
+    parser.add_argument(
+        "--seconds", type=seconds, help="of each measurement (default: 15 for Celery, 3 for a fleet, else 1)"
+    )
     parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), help="runs of each measurement")
-    parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
+    parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=90, help="time limit (default: 90)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
     parser.add_argument("--docs", action="store_true", help="replace the measured tables of README and manual")

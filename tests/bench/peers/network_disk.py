@@ -9,12 +9,14 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
+from tests.bench.peers import celery_tasks
 from tests.bench.peers.fleet import FLEET, UNARY
 from tests.bench.peers.scenarios import LIGHT, Values
 from tests.bench.peers.table import Row
 from tests.support import installing
 
 PLAN, TABLE = "network-disk", "Network disk"
+WORKERS_PLAN, CELERY_TABLE = "workers-network-disk", "Celery on a network disk"
 DELAY_MS = 2
 _DELAY_NS = DELAY_MS * 1_000_000
 _SOURCE = Path(__file__).with_name("slow_sync.c")
@@ -58,6 +60,8 @@ def install_nats_server(say: installing.Say) -> Path:
 
 def move_row(row: Row) -> Row | None:
     """Return a row's place in the table of this disk, or None if it says nothing about waiting."""
+    if row.table == celery_tasks.TABLE:
+        return replace(row, table=CELERY_TABLE)
     is_measured = row.table in (FLEET, LIGHT) and UNARY not in row.title  # The peers also report that row.
     return replace(row, table=TABLE) if is_measured else None
 

@@ -8,7 +8,7 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from statistics import median
 
-from tests.bench.peers import network_disk, table
+from tests.bench.peers import celery_tasks, network_disk, table
 from tests.bench.peers.brokers import MEMBERS
 from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, FLEET, MANY_QUEUES, flow_rows
 from tests.bench.peers.scenarios import PYTHON
@@ -23,6 +23,7 @@ PAGES = {  # of the tables that are not in docs/performance.md
     CAPACITY: "docs/sizing.md",
     CONNECTIONS: "docs/sizing.md",
     COST: "docs/internals/benchmarks.md",
+    celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
     "20 queues": "250 connections, one message at a time, 20 queues",

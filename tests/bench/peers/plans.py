@@ -9,13 +9,14 @@ from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
 from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 from tests.bench.peers.streams import STREAMS
 
-BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
+BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream", "redis")
 # In the order in which they run.
-SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *MANY_CONSUMERS, STREAMS)
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, *CELERY, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
 MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-100", "rate-1000", "one", "calls-8")
+CELERY_ROWS = tuple(each.name for each in CELERY)
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
@@ -32,15 +33,17 @@ Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
     "headline": (Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)), Part(OURS, ("fleet-1-unary",))),
     "workers": (  # the other tables of docs/performance.md and docs/sizing.md
-        Part(("sybline", *OVER_AMQP), ("celery",)),
+        Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
     network_disk.PLAN: (Part(SYNCING, ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one")),),
+    network_disk.WORKERS_PLAN: (Part(("sybline", *OVER_AMQP), CELERY_ROWS),),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
-        Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
-        Part(BROKERS, [each.name for each in (*IN_GO, *IN_PYTHON)]),
+        Part(SYNCING, [each.name for each in FLOWS]),
+        Part((*SYNCING, "redis"), CELERY_ROWS),
+        Part((*SYNCING, "jetstream"), [each.name for each in (*IN_GO, *IN_PYTHON)]),
         Part(COMPARED, ("failover",)),
         Part(("sybline",), ("consumers",), series=1),
     ),
@@ -66,4 +69,4 @@ def narrowed(plan: Plan, names: Collection[str], series: int | None) -> Plan:
 def scenarios_of(plan: Plan, broker: str, series: int) -> list[Scenario]:
     """Return what runs on a broker in one series, counted from 1."""
     names = {name for part in plan if broker in part.brokers and series <= part.series for name in part.scenarios}
-    return [scenario for scenario in SCENARIOS if scenario.name in names]
+    return [scenario for scenario in (CELERY if broker == "redis" else SCENARIOS) if scenario.name in names]

@@ -79,6 +79,11 @@ class SyblineMembers:
         assert self._cluster is not None
         return (await self._cluster.metrics(self._leader_id))["sybline_raft_applied_index"]  # a follower may lag
 
+    async def count_commits(self) -> float:
+        """Return how often the leader has synced its log."""
+        assert self._cluster is not None
+        return (await self._cluster.metrics(self._leader_id))["sybline_log_fsync_seconds_count"]
+
 
 class Sybline(SyblineMembers):
     """Sybline over gRPC. The clients are always this tree's."""

@@ -7,8 +7,9 @@ from typing import Literal
 
 from tests.bench.report import Report
 
-# Sybline is "ours" over gRPC and "amqp" over AMQP. A peer fsyncs before each confirm; an unsafe one does not.
-Kind = Literal["ours", "amqp", "release", "peer", "unsafe"]
+# Sybline is "ours" over gRPC and "amqp" over AMQP. A peer fsyncs before each confirm; an unsafe one does not,
+# and a single node has no replicas either.
+Kind = Literal["ours", "amqp", "release", "peer", "unsafe", "single"]
 COUNTS = ("/s", "consumers")  # units in which more is better
 
 
