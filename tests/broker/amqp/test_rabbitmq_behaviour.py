@@ -163,6 +163,16 @@ async def test_queue_deleted_during_redeclaration_is_recreated_with_only_the_dec
     assert (queue.size, queue.options.message_ttl_ms, queue.options.expires_ms) == (100, 0, 60_000)
 
 
+async def test_redeclaring_an_expiring_queue_writes_to_the_log_only_while_it_has_no_consumer(member: Amqp) -> None:
+    channel = await with_queue(member, arguments={"x-expires": 60_000})
+    tag = (await channel.call("basic.consume", queue="q"))["consumer_tag"]
+    await channel.call("queue.declare", queue="q", arguments={"x-expires": 60_000})
+    assert len(proposed(member, DeclareQueue)) == 1
+    await channel.call("basic.cancel", consumer_tag=tag)
+    await channel.call("queue.declare", queue="q", arguments={"x-expires": 60_000})
+    assert len(proposed(member, DeclareQueue)) == 2
+
+
 async def test_an_unbind_removes_only_the_binding_with_its_arguments(member: Amqp) -> None:
     channel, binding = await with_queue(member), {"queue": "q", "exchange": "amq.direct", "routing_key": "k"}
     made = [{}, {"module": "audit"}, {"module": "billing", "since": 3}]

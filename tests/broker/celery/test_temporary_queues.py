@@ -157,6 +157,20 @@ async def test_result_queue_expires_after_a_grace_period_when_its_consumer_fails
     assert api.log.machine.vhost(0).queue_names() == []
 
 
+async def test_result_queue_is_declared_again_only_without_a_consumer(api: Api) -> None:
+    def program(connection: Connection) -> None:
+        with Consumer(connection, [RESULTS]):
+            until(lambda: api.log.machine.queue(f"temporary/{OID}").consumers)
+            before = api.log.status().applied_index
+            RESULTS(connection.default_channel).declare()
+            assert api.log.status().applied_index == before
+        assert api.log.machine.vhost(0).queue_names() == []
+        RESULTS(connection.default_channel).declare()
+        assert api.log.machine.vhost(0).queue_names() == [f"temporary/{OID}"]
+
+    await use(api, program)
+
+
 @pytest.mark.parametrize("is_forked", [False, True])
 async def test_process_exit_deletes_own_result_queues_but_not_those_of_the_parent(api: Api, is_forked: bool) -> None:
     def program(connection: Connection) -> None:

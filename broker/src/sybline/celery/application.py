@@ -8,6 +8,7 @@ from celery import Celery, bootsteps, signals
 from celery.result import ResultBase
 
 from sybline.celery.consuming import DEAD_LETTER, JobQueues, ack_setting
+from sybline.celery.events import EventBatching
 from sybline.celery.links import link_of
 from sybline.celery.sending import TaskSender
 from sybline.celery.task_options import options_of
@@ -37,7 +38,7 @@ def set_up(app: Any) -> None:
     ResultBase.is_duplicate = False  # Also for the results of eager mode.
     app.send_task = TaskSender(app)
     app.steps["worker"].add(StartChecks)
-    app.steps["consumer"].add(JobQueues)
+    app.steps["consumer"] |= {JobQueues, EventBatching}
     signals.beat_init.connect(_on_beat_init)
 
 

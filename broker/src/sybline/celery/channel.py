@@ -181,7 +181,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         subscription = self._subscribe(declared.name, self._prefetch, info)
         self._by_tag[consumer_tag] = subscription
         if declared.holds_results:
-            results.close_at_exit(declared.name, subscription.consumer)
+            results.register_consumer(subscription)
         if declared.is_auto_delete and not info.options.auto_delete:
             self._delete_on_cancel[consumer_tag] = queue
         self._shared.inbox.receive(subscription, deliver, partial(self._recreate_lost_queue, queue, subscription))

@@ -90,6 +90,8 @@ class Declarations:
     def declare(self, broker: BlockingBroker, declared: KombuDeclaration) -> None:
         """Create a queue unless it exists. Options that cannot be applied are logged and ignored, for compatibility."""
         self._queues[declared.queue] = declared
+        if declared.holds_results and results.is_consumed(declared.name, broker):  # Celery declares it for each task.
+            return
         options, size = declared.options, self._length_limit_kwargs(broker, declared)
         if declared.is_auto_delete and not declared.holds_results:
             options = {**options, "auto_delete": True}

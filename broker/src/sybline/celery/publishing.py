@@ -1,11 +1,12 @@
 """Publishes the messages of one kombu connection, with a fallback for clusters too old for publish options."""
 
+import asyncio
 import itertools
 import logging
 import math
 import re
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from kombu.exceptions import InconsistencyError
 from kombu.utils.json import dumps
@@ -28,6 +29,7 @@ _FULL_AND_TEMPORARY: Final = re.compile(f"queue is full: '({re.escape(TEMPORARY)
 _HOSTNAME_MAX: Final = 255
 _ABANDONED_MAX: Final = 100  # queues deleted for one message
 _TRANSIENT: Final = 1  # delivery mode of messages that may be lost, such as events
+_Outcomes: TypeAlias = dict[Destination, Skipped | BaseException | None]
 log = logging.getLogger(__name__)
 
 
@@ -55,10 +57,14 @@ class Publisher:
         is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
         is_broadcast = kind in ("fanout", "topic")
         is_routed, rejected = False, None
-        for destination in destinations_of(exchange, kind, routing_key):
+        own: dict[Destination, Any] = {
+            to: {**options, **_sender_header(message)} if to.exchange else options
+            for to in destinations_of(exchange, kind, routing_key)
+        }
+        outcomes = self._publish_together(broker, body, own) if len(own) > 1 else {}
+        for destination, chosen in own.items():
             try:
-                own: Any = {**options, **_sender_header(message)} if destination.exchange else options
-                is_routed |= self._publish_to(broker, destination, body, own, is_broadcast=is_broadcast)
+                is_routed |= self._publish_to(broker, destination, body, chosen, outcomes, is_broadcast=is_broadcast)
             except PublishError as error:  # the queues of the other destinations still get the message
                 rejected = error
         if rejected is not None:
@@ -86,10 +92,34 @@ class Publisher:
             return 0.0
         return due_in_s
 
+    def _publish_together(
+        self, broker: BlockingBroker, body: bytes, destinations: dict[Destination, PublishKeywords]
+    ) -> _Outcomes:
+        """Publish to all destinations in one commit, and return the outcomes. Omit those that need the fallback."""
+        if monotonic() < self._too_old_until_s:
+            return {}
+        client = broker._async_broker
+
+        async def publish_all() -> _Outcomes:
+            calls = [
+                client.publish(to.key, body, **(own | {"exchange": to.exchange})) for to, own in destinations.items()
+            ]
+            return dict(zip(destinations, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+
+        outcomes = broker._loop.run(publish_all)
+        return {to: each for to, each in outcomes.items() if getattr(each, "reason", "") != "MEMBERS_TOO_OLD"}
+
     def _publish_to(
-        self, broker: BlockingBroker, to: Destination, body: bytes, options: PublishKeywords, *, is_broadcast: bool
+        self,
+        broker: BlockingBroker,
+        to: Destination,
+        body: bytes,
+        options: PublishKeywords,
+        outcomes: _Outcomes,
+        *,
+        is_broadcast: bool,
     ) -> bool:
-        """Publish to one destination, and return whether a queue is bound to it.
+        """Publish to one destination, unless `outcomes` has its outcome, and return whether a queue is bound to it.
 
         In release 0.2.0, one full auto-delete queue makes the publish fail for all queues with the same routing key.
         With `is_broadcast`, such a queue is deleted if it has no unacked messages: a live consumer would have
@@ -97,7 +127,10 @@ class Publisher:
         """
         for attempt in itertools.count():
             try:
-                skipped = self._publish_with_fallback(broker, to, body, options)
+                is_sent = to in outcomes
+                skipped = (
+                    _or_raise(outcomes.pop(to)) if is_sent else self._publish_with_fallback(broker, to, body, options)
+                )
                 break
             except BrokerError as error:
                 if error.reason in (*NO_ROUTE, "EXCHANGE_NOT_FOUND", "MEMBERS_TOO_OLD"):
@@ -141,6 +174,12 @@ class Publisher:
         if options.keys() - {"delay"}:  # a worker delays the task itself
             log_once("Messages have no priority and do not expire in their queue until all members run release 0.3.0")
         return broker.publish(to.key, body)
+
+
+def _or_raise(outcome: Skipped | BaseException | None) -> Skipped | None:
+    if isinstance(outcome, BaseException):
+        raise outcome
+    return outcome
 
 
 def _sender_header(message: dict[str, Any]) -> dict[str, Any]:

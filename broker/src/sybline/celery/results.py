@@ -13,14 +13,15 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.client.blocking import BlockingBroker, BlockingConsumer
+from sybline.celery.leases import Subscription
+from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
 
 ABANDONED_MS: Final = 300_000  # Once a queue has had a consumer, it expires after this long without one.
 _EXIT_S: Final = 3.0
 _OID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 _owned: dict[str, tuple[int, BlockingBroker]] = {}  # by queue: the process that declared it first, and its client
-_consumers: WeakValueDictionary[str, BlockingConsumer] = WeakValueDictionary()  # by queue
+_consumers: WeakValueDictionary[str, Subscription] = WeakValueDictionary()  # by queue
 log = logging.getLogger(__name__)
 
 
@@ -36,9 +37,18 @@ def delete_at_exit(name: str, broker: BlockingBroker) -> None:
         _owned[name] = process, broker
 
 
-def close_at_exit(name: str, consumer: BlockingConsumer) -> None:
-    """Register a consumer to be closed at exit, so that it logs no warning when its queue is then deleted."""
-    _consumers[name] = consumer
+def register_consumer(subscription: Subscription) -> None:
+    """Register a queue's consumer. It is closed at exit, so that it logs no warning when its queue is then deleted."""
+    _consumers[subscription.queue] = subscription
+
+
+def is_consumed(name: str, broker: BlockingBroker) -> bool:
+    """Return whether this process has a working consumer of a queue, which proves that the queue exists."""
+    subscription = _consumers.get(name)
+    if subscription is None or subscription.is_cancelled or subscription.has_failed:
+        return False
+    consumer = subscription.consumer
+    return consumer._loop is broker._loop and not consumer._consumer.subscription.is_suspended
 
 
 @atexit.register
@@ -49,8 +59,8 @@ def delete_own_result_queues() -> None:
         del _owned[name]
         if process == os.getpid() and (left_s := ends_s - monotonic()) > 0:
             try:
-                if consumer := _consumers.get(name):
-                    consumer.close()
+                if subscription := _consumers.get(name):
+                    subscription.consumer.close()
                 broker.delete_queue(name, timeout=left_s)
             except BrokerError as error:
                 log.info("The queue %s stays until it expires: %s", name, error)

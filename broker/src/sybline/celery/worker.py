@@ -22,6 +22,7 @@ from kombu.exceptions import ContentDisallowed, DecodeError
 
 from sybline.celery.channel import SyblineChannel
 from sybline.celery.envelope import MALFORMED
+from sybline.celery.events import EventBatching
 from sybline.celery.leases import Lease
 from sybline.util.error_texts import describe_error
 
@@ -43,7 +44,7 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
         if connection.transport.driver_type == "sybline":
             Mingle.compatible_transports.add("sybline")
             Gossip.compatible_transports.add("sybline")
-            sender.app.steps["consumer"].add(SyblineStep)
+            sender.app.steps["consumer"] |= {SyblineStep, EventBatching}
             sender.stats = partial(_mask_failover_urls, sender.stats)
             if connection.transport_options.get("send_exceptions", True):
                 _note_errors_of_tasks()

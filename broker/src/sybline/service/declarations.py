@@ -165,7 +165,8 @@ class QueueDeclarations:
 
         If the queue is deleted meanwhile, it is recreated as first declared, without any later changes to its options.
         """
-        if queue.options.expires_ms and queue.keys:
+        # The timer of a queue with a consumer is not running. Celery redeclares its queue of results for each task.
+        if queue.options.expires_ms and queue.keys and not self._machine().subscription_count(queue.key):
             key = queue.name if queue.name in queue.keys else queue.keys[0]
             await self._propose(
                 self._build_declare_command(queue.name, key, queue.declared.original_options, queue.declared.original)
