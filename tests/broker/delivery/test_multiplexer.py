@@ -7,7 +7,7 @@ import pytest
 from sybline import limits
 from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
-from sybline.delivery import batcher, consumer, consumers, scheduler
+from sybline.delivery import batcher, consumer, consumers, multiplexer, scheduler
 from sybline.errors import DeadlinePassed, NoLeader
 from sybline.replication.calls import codec
 from sybline.service.header_sets import amqp_header_set
@@ -121,6 +121,23 @@ async def test_with_prefetch_1_acks_and_the_next_deliveries_share_one_log_entry_
     await until(lambda: all(each.consumer.is_settled for each in workers), "the acks are committed")
     assert scene.kinds() == ["ConsumerBatch"]
     assert sum(len(each.received) for each in workers) == 2 * prefetch + backlog
+
+
+async def test_ack_lingers_for_its_whole_time_after_an_earlier_ack_has_shared_a_commit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    scene = Scene()
+    await asyncio.gather(scene.publish(), scene.publish())
+    worker = await scene.consume(2)
+    await until(lambda: len(worker.received) == 2, "it has both messages")
+    earlier_s = multiplexer.ACK_LINGER_S
+    worker.ack(worker.received[:1])
+    await scene.publish()
+    await until(lambda: worker.consumer.is_settled, "the first ack is committed")
+    monkeypatch.setattr(multiplexer, "ACK_LINGER_S", HANG_S)
+    worker.ack(worker.received[1:])
+    await asyncio.sleep(2 * earlier_s)
+    assert not worker.consumer.is_settled
 
 
 async def test_rejected_publish_does_not_fail_the_others_in_its_batch() -> None:

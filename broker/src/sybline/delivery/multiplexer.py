@@ -211,11 +211,7 @@ class Multiplexer:
         """
         self._deferred.append(submit)
         if self._linger is None and not self._is_due:
-            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self._on_linger_timer)
-
-    def _on_linger_timer(self) -> None:
-        self._linger = None
-        self.end_linger()
+            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self.end_linger)
 
     def end_linger(self) -> None:
         """Commit the deferred acks now, because a client waits for them."""
@@ -259,6 +255,9 @@ class Multiplexer:
         if not self._is_due:
             return
         self._is_due, self._is_flushing = False, True
+        if self._linger is not None:  # It would cut short the wait of later acks.
+            self._linger.cancel()
+            self._linger = None
         deferred, self._deferred = self._deferred, []
         for submit in deferred:
             submit()
