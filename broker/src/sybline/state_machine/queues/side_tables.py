@@ -160,30 +160,28 @@ class _Attributes(SideTable[MessageAttributeTables]):
 
 _TABLES: Final[dict[str, SideTable[Any]]] = {"errors": _Errors(), "unique": _UniqueKeys(), "marked": _Attributes()}
 assert tuple(_TABLES) == SIDE_TABLE_SLOTS, "each side table needs its rules"
+_RULES: Final = tuple(_TABLES.values())
 # Every lease and ack compares these two first, which spares a plain queue all calls.
 read_slots = attrgetter(*SIDE_TABLE_SLOTS)
 NO_TABLES: Final = (None,) * len(_TABLES)
 
 
 def _tables_of(queue: Queue) -> Iterable[tuple[SideTable[Any], Any]]:
-    tables = read_slots(queue)
-    return (
-        ()
-        if tables == NO_TABLES
-        else [each for each in zip(_TABLES.values(), tables, strict=True) if each[1] is not None]
-    )
+    return [each for each in zip(_RULES, read_slots(queue), strict=True) if each[1] is not None]
 
 
 def on_move(queue: Queue, spans: Sequence[MessageRange], to: str) -> None:
     """Report messages that have just entered the list of a state. Renewals and the slots of groups are no moves."""
-    for rules, table in _tables_of(queue):
-        rules.on_move(queue, table, spans, to)
+    for rules, table in zip(_RULES, read_slots(queue)):  # noqa: B905 - as `_tables_of`, which costs every lease more
+        if table is not None:
+            rules.on_move(queue, table, spans, to)
 
 
 def on_remove(queue: Queue, key: int, end: int) -> None:
     """Report messages that are in no list any more."""
-    for rules, table in _tables_of(queue):
-        rules.on_remove(queue, table, key, end)
+    for rules, table in zip(_RULES, read_slots(queue)):  # noqa: B905 - likewise for every ack
+        if table is not None:
+            rules.on_remove(queue, table, key, end)
 
 
 def on_clear(queue: Queue) -> None:
