@@ -1,7 +1,7 @@
 """The README's five commands, run as they are written there: `python -m tests.e2e.readme`, as a part of `make e2e`.
 
-The commands below them must open the console. The Kubernetes tutorial follows on the same cluster, and must print what
-it shows. Then operator/install.yaml installs the operator instead of Helm, and is
+The Kubernetes tutorial follows on the same cluster. It must print what it shows, and open the
+console. Then operator/install.yaml installs the operator instead of Helm, and is
 removed again, by the commands at its top.
 
 Only the commands that install the plugin, build the images and load them are left out, because `make e2e` has done so
@@ -47,12 +47,12 @@ COMMAND_S: Final = 420.0
 MESSAGES: Final = ["one", "two", "three"]  # what examples/client.yaml publishes
 
 
-def commands(readme: str, block: int = 0) -> list[str]:
-    """Return the commands of a block below the heading."""
+def commands(readme: str) -> list[str]:
+    """Return the commands of the block below the heading."""
     section = readme.partition(HEADING)[2].partition("\n## ")[0]
     blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-    assert block < len(blocks), "the README lacks a block of commands where it promises five"
-    lines = blocks[block].replace("\\\n", " ").splitlines()
+    assert blocks, "the README lacks a block of commands where it promises five"
+    lines = blocks[0].replace("\\\n", " ").splitlines()
     return [line for line in lines if line.strip() and not line.startswith("#")]
 
 
@@ -144,7 +144,6 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, nothing_forbidden(operator.namespace):
             kubeconfig = _kubeconfig(Path(directory), here.namespace)
             printed = play(kubeconfig)
-            open_console(commands((ROOT / "README.md").read_text(), block=1), kubeconfig)
             follow_tutorial(kubeconfig)
         assert printed.splitlines()[-3:] == MESSAGES, printed
         replace_helm(operator, here)

@@ -35,11 +35,8 @@ def programs(page: str) -> list[str]:
     return [block for block in blocks if "sybline.connect(" in block]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/getting-started.md"])
-async def test_python_examples_of_the_readme_and_getting_started_page_deliver_a_message(
-    cluster: Cluster, tmp_path: Path, page: str
-) -> None:
-    [program] = programs(page)
+async def test_python_example_of_getting_started_delivers_a_message(cluster: Cluster, tmp_path: Path) -> None:
+    [program] = programs("docs/getting-started.md")
     program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
     (tmp_path / "client.py").write_text(program)
     assert await run(tmp_path, "client.py") == "b'hello'\n"

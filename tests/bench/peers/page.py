@@ -16,26 +16,20 @@ from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
 MEASURED_ON = "Measured on "  # begins the line below a table that names the machine
-SUMMARY, NETWORK_SUMMARY = "Performance", "On a network disk"
+SUMMARY = "Performance"
 PAGES = {  # of the tables that are not in docs/performance.md
     SUMMARY: "README.md",
-    NETWORK_SUMMARY: "README.md",
     CAPACITY: "docs/sizing.md",
     CONNECTIONS: "docs/sizing.md",
     COST: "docs/internals/benchmarks.md",
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
+    "Celery tasks with late acks": "Celery tasks with late acks",
     "20 queues": "250 connections, one message at a time, 20 queues",
-    "1 queue": "The same with one queue",
     "1 queue, prefetch 1": "One queue, with prefetch 1",
-    "1,000/s offered: publish to receive, p50": "Publish to receive at 1,000 messages/s, p50",
     "sequential publish, p50": "One publish at a time, p50",
-    "pipelined, 1 KiB": "Pipelined publishing",
     "consume and ack a backlog": "Consuming a backlog",
-}
-NETWORK_TITLES = SUMMARY_TITLES | {
-    "1,000/s offered: publish to receive, p99": "Publish to receive at 1,000 messages/s, p99"
 }
 ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
@@ -52,15 +46,14 @@ def merge(path: Path, results: Results) -> Results:
 def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
     """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
-    A release, a peer that does not fsync and the Python clients are left out.
+    A release, a peer that does not fsync and the Python clients are left out. The README's summary needs the results
+    of the plans `headline` and `workers`, which `--results` joins.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
-    summary = dict(_summarise_network_disk(rows, shown))
-    if any(column.kind == "peer" for column in table.columns_of(FLEET, shown)):
-        summary |= _summarise([row for row in rows if row.table != network_disk.TABLE], shown)
+    summary = _summarise([row for row in rows if row.table not in (network_disk.TABLE, *ONLY_PRINTED)], shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
@@ -72,12 +65,12 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
 
 
 def _summarise(rows: Sequence[Row], results: Results) -> Results:
-    """Return the medians of the main rows, and of the row with the lowest ratio of all."""
-    columns, by_title = (
-        table.columns_of(FLEET, results),
-        {row.title: row for row in rows if row.table not in ONLY_PRINTED},
-    )
-    titles = {by_title[title]: shown for title, shown in SUMMARY_TITLES.items()}
+    """Return the medians of the main rows and of that with the lowest ratio. Each main row needs a peer."""
+    columns, by_title = table.columns_of(FLEET, results), {row.title: row for row in rows}
+    titles = {by_title[title]: shown for title, shown in SUMMARY_TITLES.items() if title in by_title}
+    compared = {row for column, row in results if column.kind == "peer" and column in columns}
+    if len(titles.keys() & compared) < len(SUMMARY_TITLES):
+        return {}
     ratios = {
         (row, each): table.compare(row, columns, results, each) for row in by_title.values() for each in table.RATIOS
     }
@@ -87,18 +80,6 @@ def _summarise(rows: Sequence[Row], results: Results) -> Results:
         (column, replace(row, title=title, table=SUMMARY)): [median(results[column, row])]
         for row, title in titles.items()
         for column in columns
-        if (column, row) in results
-    }
-
-
-def _summarise_network_disk(rows: Sequence[Row], results: Results) -> Results:
-    """Return the medians of the rows that were measured on the simulated disk."""
-    return {
-        (column, replace(row, title=shown, table=NETWORK_SUMMARY)): [median(results[column, row])]
-        for title, shown in NETWORK_TITLES.items()
-        for row in rows
-        if (row.table, row.title) == (network_disk.TABLE, title)
-        for column in table.columns_of(network_disk.TABLE, results)
         if (column, row) in results
     }
 

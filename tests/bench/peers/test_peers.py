@@ -217,7 +217,7 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
     before = lines()
     page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
     after = lines()
-    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + len(page.SUMMARY_TITLES)
+    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + len(page.SUMMARY_TITLES) + 1
     assert after.count("Measured on a test.") == 1 + len({row.table for row in ROWS})
     assert prose(after) == prose(before)
     page.update_docs(tmp_path, "another machine.", ROWS, {(OURS, ROWS[0]): [5.0]})
@@ -225,13 +225,19 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
-def test_network_disk_has_tables_of_its_own_in_readme_and_manual(tmp_path: Path) -> None:
+def test_network_disk_has_a_table_of_its_own(tmp_path: Path) -> None:
     rows = list(filter(None, map(network_disk.move_row, flow_rows("20 queues").values())))
     page.update_docs(tmp_path, "a slow disk.", rows, {(column, rows[0]): [77.0] for column in (OURS, SAFE)})
-    for name, heading in (("README.md", "### On a network disk"), ("docs/performance.md", "### Network disk")):
-        before, _, after = (tmp_path / name).read_text().partition(heading)
-        assert "20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured on a slow disk." in after
-        assert "a slow disk" not in before
+    before, _, after = (tmp_path / "docs/performance.md").read_text().partition("### Network disk")
+    assert "20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured on a slow disk." in after
+    assert "a slow disk" not in before
+
+
+@pytest.mark.usefixtures("pages")
+def test_readme_keeps_its_table_unless_all_of_its_rows_were_measured(tmp_path: Path) -> None:
+    results = {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS if row.table != "Celery"}
+    page.update_docs(tmp_path, "a test.", ROWS, results)
+    assert (tmp_path / "README.md").read_text() == (installing.ROOT / "README.md").read_text()
 
 
 @pytest.mark.usefixtures("pages")
