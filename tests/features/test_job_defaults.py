@@ -108,6 +108,20 @@ async def test_added_dead_letter_queue_keeps_both_declarations_valid(amqp) -> No
     assert await drain(channel, "q-dlq") == [b"job"]
 
 
+@pytest.mark.parametrize("addition", ["dead_letters", "job_defaults"])
+async def test_added_dead_letter_queue_gets_the_parked_dead_letters_that_name_it(amqp, addition) -> None:
+    async with connect(amqp.api) as broker:
+        await broker.create_queue("other")
+        await broker.create_queue("q", dead_letter_routing_key="other-dlq")
+        await broker.publish("q", b"job")
+    await fail(channel := await amqp.channel())
+    amqp.api.log.advance(1)
+    assert amqp.api.log.machine.queue("q").parked == 1
+    await ask(amqp, "ConfigureQueue", "other", **{addition: True})
+    amqp.api.log.advance(1)
+    assert await drain(channel, "other-dlq") == [b"job"]
+
+
 @pytest.mark.parametrize("arguments", [{}, {"delivery-tag": 7, "error": "E"}, {"delivery-tag": 1, "error": 1}])
 async def test_invalid_error_text_closes_the_channel(amqp, arguments) -> None:
     reply = await (await amqp.channel()).ask("queue.declare", queue="amq.sybline.error", arguments=arguments)

@@ -56,6 +56,8 @@ _ROUTING_COMMANDS = frozenset(
     (
         commands.DeclareQueue,
         commands.ConfigureQueue,
+        commands.AddDeadLetterQueue,
+        commands.SetJobDefaults,
         commands.Bind,
         commands.Unbind,
         commands.PutPolicy,
