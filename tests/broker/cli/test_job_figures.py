@@ -101,7 +101,7 @@ async def test_command_shows_outcomes_and_times_with_the_worst_job_first(api, wo
     head, _, row, gap = (await typed("queues jobs q"))[1].splitlines()
     assert head.split()[:4] == ["JOB", "DONE", "RETRIED", "FAILED"]
     assert row.split()[:4] == [INVOICE, "20", "0", "0"]
-    assert gap == "The figures of q cover only the last 1 min."
+    assert gap == "The figures of q cover only the last 27 s."
     assert json.loads((await typed("queues jobs --output json"))[1])["jobs"][0]["failed"] == 2
     page = render_job_metrics(api.server.services.gate.multiplexer.jobs.list_jobs(), {0: ""}).splitlines()
     assert 'sybline_job_runs_total{queue="q",job_name="mail",outcome="failed"} 2' in page
@@ -151,6 +151,22 @@ async def test_run_that_publishes_its_retry_is_no_success_while_the_retry_waits(
     await worker.idle(60)
     await worker.run()
     assert await outcomes(api) == {"sync": (1, 1, 0, 0)}
+
+
+async def test_retry_counts_in_the_queue_that_it_names_and_not_in_one_with_that_routing_key(broker, api, worker):
+    await broker.create_queue("named", key="other", job_figures="always")
+    await broker.create_queue("bound", key="named", job_figures="always")
+    await publish(worker.channel, "named", b"[]", headers={"task": "sync", "retries": 1})
+    assert [(each.queue, each.retried) for each in (await read(api)).jobs] == [("named", 1)]
+
+
+async def test_retry_counts_although_a_duplicate_is_dropped_from_its_batch(api, worker):
+    key = {"x-deduplication-header": "k", "x-unique-until": "ack"}
+    await worker.send("sync", **key)
+    for headers in (key, {"retries": 1}):
+        worker.channel.publish("q", b"[]", headers={"task": "sync", **headers})
+    await wait_for(lambda: api.log.machine.queue("q").ready == 2, what="the retry")
+    assert await outcomes(api) == {"sync": (0, 1, 0, 0)}
 
 
 async def test_consumers_and_fetches_over_grpc_are_counted_and_an_expired_lease_is_unknown(api, broker):

@@ -12,13 +12,13 @@ from typing import Final, Protocol, TypeAlias
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
-from sybline.delivery.entry_bodies import EntryBodies
 from sybline.delivery.rows import Row, Rows
 from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.commands import Ack, Enqueue, EnqueueMigrated, Nack, Reject
+from sybline.state_machine.commands import Ack, Enqueue, EnqueueFrame, EnqueueMigrated, Nack, Reject, uniform_size_runs
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import Enqueued, PartlyEnqueued
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
+from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import (
     ACKED,
@@ -191,24 +191,36 @@ class JobCounter:
 
     def _count_retries(self, command: Enqueue, on_outcome: OnOutcome, outcome: Outcome) -> None:
         if type(outcome) is PartlyEnqueued or (type(outcome) is Enqueued and not outcome.duplicate):
-            rejected = {command.routing_keys[each.key_number] for each in getattr(outcome, "keys", ())}
-            machine, bodies = self._machine(), memoryview(command.bodies)
-            for _, count, offset, size, headers, routing in EntryBodies(command).retained_runs():
-                if routing.routing_key in rejected:
-                    continue
-                starts = [offset + at * size for at in range(count)]
-                names = [self._reader.read_retry(bodies[start : start + size], headers) for start in starts]
-                vhost = machine.vhost(command.caller.vhost)
-                for queue in vhost.queues_of(routing.routing_key, routing.exchange, headers) or ():
+            # A dropped duplicate says nothing about the other messages of its key.
+            keys = getattr(outcome, "keys", ())
+            rejected = {each.key_number for each in keys if each.refused.reason is not Reason.DUPLICATE}
+            vhost = self._machine().vhost(command.caller.vhost)
+            destinations = vhost.destinations(command)
+            for number, names in self._read_retries(command).items():
+                exchange, routing_key, headers = destinations.of(number)
+                for queue in () if number in rejected else vhost.queues_of(routing_key, exchange, headers) or ():
                     self._add_retries(queue, names)
         on_outcome(outcome)
 
-    def _add_retries(self, queue: QueueKey, names: Iterable[str | None]) -> None:
+    def _read_retries(self, command: Enqueue) -> dict[int, list[str]]:
+        """Return the job name of each retry in a publish, by key number."""
+        rows = HeaderRows(command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS)
+        bodies, first, start = memoryview(command.bodies), 0, 0
+        names: dict[int, list[str]] = {}
+        for run in uniform_size_runs(command):
+            for count, headers in rows.header_runs(first, run.count):
+                for _ in range(count):
+                    if (name := self._reader.read_retry(bodies[start : start + run.size_bytes], headers)) is not None:
+                        names.setdefault(run.key_number, []).append(name)
+                    start += run.size_bytes
+            first += run.count
+        return names
+
+    def _add_retries(self, queue: QueueKey, names: Iterable[str]) -> None:
         if (counted := self._machine().counted_queue(queue)) is not None:
             jobs = self._open_queue(queue, counted[0])
             for name in names:
-                if name is not None:
-                    (jobs.names.get(name) or self._add_name(jobs, name)).totals[REPUBLISHED] += 1
+                (jobs.names.get(name) or self._add_name(jobs, name)).totals[REPUBLISHED] += 1
 
     # --- periodic work ---
     def tidy(self) -> None:
