@@ -98,6 +98,7 @@ COUNTED_VALUES_MAX: Final = 10_000  # The most distinct values of a field in one
 COUNTED_VALUES_BYTES_MAX: Final = 512 * KIB  # The size of those values.
 JOB_NAMES_MAX: Final = 500  # A member has figures for this many. Further names of a queue are counted together.
 JOB_NAMES_PER_QUEUE_MAX: Final = 250
+JOB_NAME_CHARACTERS_MAX: Final = 200  # Each name is on 45 lines of a scrape.
 JOB_FIGURES_LISTED_MAX: Final = 500
 COUNTED_VALUE_BYTES_MAX: Final = 1 * KIB  # The longest value that is counted, and the longest job name or id.
 NACK_ERROR_BYTES_MAX: Final = 512  # The error text of a nack or reject is cut to this size.

@@ -190,9 +190,19 @@ async def test_names_are_those_that_filters_know(api, broker, worker):
     await publish(worker.channel, "q", b"", message_type="order.created")
     await publish(worker.channel, "q", b"", headers={"__TypeId__": "com.shop.Order"})
     await publish(worker.channel, "q", b"", content_type="text/plain")
-    for _ in range(5):
+    await worker.send(INVOICE * 4)
+    await worker.send("(others)")
+    for _ in range(7):
         await worker.run()
-    assert (await outcomes(api)).keys() == {INVOICE * 3, INVOICE, "order.created", "com.shop.Order", ""}
+    jobs = (await read(api)).jobs
+    assert {each.job for each in jobs if not each.others} == {
+        INVOICE * 3,
+        INVOICE,
+        "order.created",
+        "com.shop.Order",
+        "",
+    }
+    assert [each.done for each in jobs if each.others] == [2]
 
 
 async def test_job_of_a_dead_worker_is_retried_and_then_failed_but_not_that_of_a_closed_channel(amqp, api, worker):

@@ -32,7 +32,7 @@ from sybline.telemetry.job_counts import (
     WAIT,
     JobCounts,
 )
-from sybline.telemetry.job_metrics import CountedJob
+from sybline.telemetry.job_metrics import OTHERS, CountedJob
 
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
@@ -140,7 +140,9 @@ class JobCounter:
 
     def _add_name(self, jobs: QueueJobs, name: str) -> JobCounts:
         key: str | None = name
-        if len(jobs.names) >= limits.JOB_NAMES_PER_QUEUE_MAX or self._rows >= limits.JOB_NAMES_MAX:
+        if len(name) > limits.JOB_NAME_CHARACTERS_MAX or name == OTHERS:
+            key = None
+        elif len(jobs.names) >= limits.JOB_NAMES_PER_QUEUE_MAX or self._rows >= limits.JOB_NAMES_MAX:
             key, self._is_crowded = None, True
         if key not in jobs.names:
             if self._rows >= _ROWS_MAX:

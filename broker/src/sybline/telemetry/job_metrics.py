@@ -11,7 +11,7 @@ from sybline.telemetry.queue_metrics import queue_labels
 from sybline.util.text import escape_controls
 
 CountedJob: TypeAlias = tuple[QueueKey, str | None, JobCounts]  # The name is None for all names beyond the limit.
-_OTHERS: Final = "(others)"
+OTHERS: Final = "(others)"
 _BOUNDS_S: Final = tuple(each / 1000 for each in job_counts.BOUNDS_MS)
 _OUTCOMES: Final = {
     "acked": job_counts.ACKED,
@@ -55,7 +55,7 @@ def render_job_metrics(jobs: Iterable[CountedJob], vhosts: Mapping[int, str]) ->
 
 def _label_of(name: str | None) -> str:
     """Prometheus itself sets the label `job`."""
-    return label_text(job_name=_OTHERS if name is None else escape_controls(name))
+    return label_text(job_name=OTHERS if name is None else escape_controls(name))
 
 
 def _histogram(totals: Sequence[int], at: int) -> DurationHistogram:
