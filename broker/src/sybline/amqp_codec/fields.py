@@ -62,10 +62,16 @@ def decode_short_string(data: bytes) -> str:
 def decode_table(data: bytes, depth: int = 1) -> FieldTable:
     """Decode a field table without its length prefix. String values that are not UTF-8 are returned as bytes."""
     table: FieldTable = {}
-    at = 0
-    while at < len(data):
-        name, at = read_length_prefixed(data, at, 1)
-        table[decode_short_string(name)], at = _decode_value(data, at, depth)
+    at, end = 0, len(data)
+    while at < end:  # Names and empty values are read without calls, because a Celery task has dozens.
+        value_at = at + 1 + data[at]
+        if value_at > end:
+            raise _overrun_error(data[at])
+        name = data[at + 1 : value_at].decode("utf-8", "surrogateescape")
+        if value_at < end and data[value_at] == _VOID:
+            table[name], at = None, value_at + 1
+        else:
+            table[name], at = _decode_value(data, value_at, depth)
     return table
 
 

@@ -215,7 +215,8 @@ class BlockingConsumer:
                 continue
             wait_s = WAKE_S
             if self._messages.empty():
-                self._loop.call(self._consumer.subscription.on_starved)
+                if self._consumer.subscription.has_adaptive_prefetch:  # Waking the loop costs a thread switch.
+                    self._loop.call(self._consumer.subscription.on_starved)
                 wait_s = max(0.0, min(WAKE_S, ends_s - time.monotonic()))
             try:
                 message = self._messages.get(timeout=wait_s)

@@ -22,6 +22,11 @@ class Prefetch:
         self._delivered = 0  # Messages delivered since the buffer last ran empty.
         self._first_delivery_s = 0.0
 
+    @property
+    def is_adaptive(self) -> bool:
+        """Whether the prefetch may still grow or shrink."""
+        return self._min < self._max
+
     def set_fixed(self, messages: int) -> None:
         """Set an explicit prefetch."""
         self.messages = self._min = self._max = messages

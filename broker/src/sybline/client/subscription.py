@@ -136,6 +136,11 @@ class Subscription:
         self._prefetch.raise_minimum_prefetch(in_progress)
         self._apply_prefetch()
 
+    @property
+    def has_adaptive_prefetch(self) -> bool:
+        """Whether `on_starved` may change the prefetch."""
+        return self._prefetch.is_adaptive
+
     def on_starved(self) -> None:
         """Adapt the prefetch, because the program wants a message and none is buffered."""
         self._prefetch.on_starved(
