@@ -25,7 +25,7 @@ PAGES = {  # of the tables that are not in docs/performance.md
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
-    "Celery tasks with late acks": "Celery tasks with late acks",
+    "default prefetch": "Celery tasks with late acks",
     "20 queues": "250 connections, one message at a time, 20 queues",
     "1 queue, prefetch 1": "One queue, with prefetch 1",
     "sequential publish, p50": "One publish at a time, p50",
@@ -46,14 +46,15 @@ def merge(path: Path, results: Results) -> Results:
 def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
     """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
-    A release, a peer that does not fsync and the Python clients are left out. The README's summary needs the results
+    A release, a cluster that does not fsync and the Python clients are left out. The README's summary needs the results
     of the plans `headline` and `workers`, which `--results` joins.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
-    summary = _summarise([row for row in rows if row.table not in (network_disk.TABLE, *ONLY_PRINTED)], shown)
+    not_summarised = (network_disk.TABLE, network_disk.CELERY_TABLE, *ONLY_PRINTED)
+    summary = _summarise([row for row in rows if row.table not in not_summarised], shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
