@@ -238,3 +238,40 @@ async def test_deduplication_may_be_a_text_and_a_doubtful_unit_is_logged(
     options = api.log.machine.queue_options("q")
     assert (options.unique_until, options.unique_for_ms) == ("ack", 50)
     assert "x-unique-for: 50 has no unit" in caplog.text
+
+
+def send_unique(connection: Connection, rule: dict[str, Any], **options: Any) -> None:
+    headers = {"x-deduplication-header": "k", **rule}
+    Producer(connection).publish(1, routing_key="q", headers=headers, declare=[Queue("q")], **options)
+
+
+async def test_rule_of_uniqueness_may_be_given_as_texts(api: Api) -> None:
+    def program(connection: Connection) -> int:
+        for rule in ({"x-unique-for": "60000"}, {"x-unique-for": 60_000}, {"x-unique-retry": "true"}):
+            send_unique(connection, rule)
+        return info(connection, "q").ready
+
+    assert await use(api, program) == 2
+
+
+async def test_rule_of_uniqueness_is_rejected_during_an_upgrade_and_later_tasks_keep_their_options(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def program(connection: Connection) -> tuple[int, int]:
+        with pytest.raises(Exception, match=r"release 0\.8\.0"):
+            send_unique(connection, {"x-unique-retry": True}, delivery_mode=1)
+        Producer(connection).publish(2, routing_key="q", expiration=1)
+        before = info(connection, "q").ready
+        advance(api, 2)
+        return before, info(connection, "q").ready
+
+    async with serving_api(version=7) as api:
+        propose = api.log.propose
+
+        async def propose_if_known(command: Any, *, deadline_s: float) -> Any:
+            if versions.required_state_version(command) > 7:
+                raise MembersTooOld("member 2 knows version 7")
+            return await propose(command, deadline_s=deadline_s)
+
+        monkeypatch.setattr(api.log, "propose", propose_if_known)
+        assert await use(api, program) == (1, 0)

@@ -8,14 +8,7 @@ from typing import Any, Final
 from kombu.exceptions import ChannelError
 
 from sybline import limits
-from sybline.amqp_codec.properties import (
-    GROUP_HEADER,
-    UNIQUE_FOR_HEADER,
-    UNIQUE_KEY_HEADER,
-    UNIQUE_REPLACE_HEADER,
-    UNIQUE_RETRY_HEADER,
-    UNIQUE_UNTIL_HEADER,
-)
+from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RULE_HEADERS
 from sybline.celery.notices import log_once
 from sybline.client.publish_options import PublishKeywords
 from sybline.queue_options.advice import unit_warnings
@@ -32,12 +25,6 @@ _OPTIONS: Final = {
     "x-message-ttl": ("message_ttl_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX),
     "x-expires": ("expires_ms", limits.QUEUE_EXPIRY_MS_MIN, limits.TTL_MS_MAX),
     "x-consumer-timeout": ("consumer_timeout_ms", limits.CONSUMER_TIMEOUT_MS_MIN, limits.TTL_MS_MAX),
-}
-_RULE_OPTIONS: Final = {
-    UNIQUE_UNTIL_HEADER: "unique_until",
-    UNIQUE_FOR_HEADER: "unique_for",
-    UNIQUE_RETRY_HEADER: "unique_retry",
-    UNIQUE_REPLACE_HEADER: "replace",
 }
 _WITHOUT_MEANING: Final = {"x-queue-type", "x-queue-mode"}  # every queue is replicated and on disk
 
@@ -91,13 +78,8 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
         options["group"] = str(group) if type(group) is int else group
     if (key := headers.get(UNIQUE_KEY_HEADER)) is not None:
         options["unique_key"] = key if isinstance(key, str) else json.dumps(key, default=str)
-        rule: Any = {name: headers[header] for header, name in _RULE_OPTIONS.items() if header in headers}
-        if isinstance(rule.get("unique_for"), int):
-            rule["unique_for"] /= 1000
-        options.update(rule)
-    if SCHEDULE_HEADER in headers and not headers.get("retries"):
-        occurrence: Any = {"headers": {name: str(headers[name]) for name in SCHEDULE_HEADERS if name in headers}}
-        options.update(occurrence)
+    if rules := _read_rule_headers(headers):
+        options.update(rules)
     if priority := _read_property(properties, "priority"):
         options["priority"] = min(priority, limits.PRIORITY_MAX)
     if (ttl_ms := _read_property(properties, "expiration")) is not None:
@@ -106,6 +88,15 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
         ttl_s += expiry_grace_s if is_awaited else 0
         options["ttl"] = max(limits.TTL_MS_MIN / 1000, min(ttl_s, limits.TTL_MS_MAX / 1000))
     return options
+
+
+def _read_rule_headers(headers: Mapping[str, Any]) -> Any:
+    """Return the option `headers` with a task's own rule of uniqueness and its schedule, which the broker validates."""
+    names: tuple[str, ...] = () if headers.get(UNIQUE_KEY_HEADER) is None else UNIQUE_RULE_HEADERS
+    if SCHEDULE_HEADER in headers and not headers.get("retries"):
+        names += SCHEDULE_HEADERS
+    given = {name: str(headers[name]) for name in names if headers.get(name) is not None}
+    return given and {"headers": given}
 
 
 def _read_property(properties: Mapping[str, Any], name: str) -> int | None:

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 from kombu.exceptions import InconsistencyError
 from kombu.utils.json import dumps
 
+from sybline.amqp_codec.properties import UNIQUE_RULE_HEADERS
 from sybline.celery import countdowns
 from sybline.celery.arguments import read_properties
 from sybline.celery.declarations import TEMPORARY, Declarations
@@ -22,6 +23,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.publish_options import PublishKeywords
+from sybline.schedule_headers import SCHEDULE_HEADER
 
 TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
 # Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
@@ -58,7 +60,7 @@ class Publisher:
         is_broadcast = kind in ("fanout", "topic")
         is_routed, rejected = False, None
         own: dict[Destination, Any] = {
-            to: {**options, **_sender_header(message)} if to.exchange else options
+            to: _with_sender_header(options, message) if to.exchange else options
             for to in destinations_of(exchange, kind, routing_key)
         }
         outcomes = self._publish_together(broker, body, own) if len(own) > 1 else {}
@@ -133,7 +135,8 @@ class Publisher:
                 )
                 break
             except BrokerError as error:
-                if error.reason in (*NO_ROUTE, "EXCHANGE_NOT_FOUND", "MEMBERS_TOO_OLD"):
+                lacks_exchanges = error.reason == "MEMBERS_TOO_OLD" and not _has_rules(options)
+                if lacks_exchanges or error.reason in (*NO_ROUTE, "EXCHANGE_NOT_FOUND"):
                     return False
                 if error.reason == "FORBIDDEN" and to.is_optional:
                     text = f"Topic patterns may miss messages, because the user's roles deny a publish: {error}"
@@ -160,13 +163,14 @@ class Publisher:
         """Publish with the options, or without them if the cluster is too old.
 
         Raises:
-            PublishError: with the reason MEMBERS_TOO_OLD if `to` names an exchange and the cluster predates exchanges.
+            PublishError: with the reason MEMBERS_TOO_OLD if the cluster predates exchanges and `to` names one, or
+                predates the message's rules.
         """
-        if (options or to.exchange) and monotonic() >= self._too_old_until_s:
+        if _has_rules(options) or ((options or to.exchange) and monotonic() >= self._too_old_until_s):
             try:
                 return broker.publish(to.key, body, **(options | {"exchange": to.exchange}))
             except BrokerError as error:
-                if error.reason != "MEMBERS_TOO_OLD":
+                if error.reason != "MEMBERS_TOO_OLD" or _has_rules(options):
                     raise
                 self._too_old_until_s = monotonic() + TOO_OLD_S
         if to.exchange:
@@ -182,15 +186,20 @@ def _or_raise(outcome: Skipped | BaseException | None) -> Skipped | None:
     return outcome
 
 
-def _sender_header(message: dict[str, Any]) -> dict[str, Any]:
-    """Return the header of an event that names its worker.
+def _has_rules(options: Any) -> bool:
+    """Return whether a message has its own rule of uniqueness or a schedule, which must never be left out."""
+    return any(name in options.get("headers", ()) for name in (*UNIQUE_RULE_HEADERS, SCHEDULE_HEADER))
+
+
+def _with_sender_header(options: Any, message: dict[str, Any]) -> Any:
+    """Add the header of an event that names its worker.
 
     Through a topic exchange, the event also reaches workers on amqp://. They cannot read its body, and exit unless this
     header spares them from looking for the name there.
     """
     hostname = message["headers"].get("hostname")
     is_valid = isinstance(hostname, str) and hostname.isprintable() and len(hostname) <= _HOSTNAME_MAX
-    return {"headers": {"hostname": hostname}} if is_valid else {}
+    return options | {"headers": {**options.get("headers", {}), "hostname": hostname}} if is_valid else options
 
 
 def _raise_if_temporary_queue_skipped(skipped: Skipped | None) -> None:
