@@ -1,8 +1,10 @@
 """Replace, cancel and run-now, as in docs/delayed-messages.md. tests/flow_control compares them with a model."""
 
+import grpc
 import pytest
 
-from sybline import Broker, BrokerError, PublishError, limits
+from sybline import Broker, BrokerError, PublishError, UnavailableError, limits
+from sybline.client.errors import make_rpc_error
 from tests.support.examples import receive, take
 from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish
@@ -68,6 +70,23 @@ async def test_cancel_deletes_every_waiting_message_with_the_key(broker: Broker,
     assert [bool(await broker.publish("q", b"job", unique_key=key)) for key in ("k", "other")] == [False, True]
     with pytest.raises(BrokerError, match="unique_key must not be empty"):
         await broker.cancel("q", unique_key="")
+
+
+@pytest.mark.parametrize("method", ["cancel", "free_key"])
+async def test_lost_response_is_not_taken_for_a_key_that_was_free(broker: Broker, monkeypatch, method: str) -> None:
+    await broker.create_queue("q", unique_until="ack")
+    await broker.publish("q", b"job", unique_key="k")
+    ask = broker._connection.ask
+
+    async def lose_response(*values, **options):
+        monkeypatch.setattr(broker._connection, "ask", ask)
+        await ask(*values, **options)
+        raise make_rpc_error(grpc.StatusCode.UNAVAILABLE, "", "Socket closed")
+
+    monkeypatch.setattr(broker._connection, "ask", lose_response)
+    with pytest.raises(UnavailableError, match="the outcome is unknown") as raised:
+        await getattr(broker, method)("q", unique_key="k")
+    assert (raised.value.outcome_unknown, raised.value.retryable) == (True, False)
 
 
 async def test_run_now_ends_the_delays_and_backoffs_that_match(broker: Broker) -> None:

@@ -446,12 +446,15 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             queue: The name of the queue.
             unique_key: The key with which the job was published.
             timeout: Seconds for the whole call.
+
+        Raises:
+            UnavailableError: with `outcome_unknown`, if the response was lost. The call is then not retried.
         """
         request = queues_pb2.CancelByKeyRequest(name=queue, unique_key=unique_key)
-        return int((await self._call("Queues.CancelByKey", request, timeout)).cancelled)
+        return int((await self._call_once("Queues.CancelByKey", request, timeout)).cancelled)
 
     async def free_key(self, queue: str, *, unique_key: str, timeout: float | None = None) -> bool:
-        """Free a unique key without deleting a message, and return whether it was taken.
+        """Free a unique key without deleting a message, and return whether it was taken. It fails as `cancel` does.
 
         Args:
             queue: The name of the queue.
@@ -459,7 +462,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             timeout: Seconds for the whole call.
         """
         request = queues_pb2.FreeKeyRequest(name=queue, unique_key=unique_key)
-        return bool((await self._call("Queues.FreeKey", request, timeout)).was_taken)
+        return bool((await self._call_once("Queues.FreeKey", request, timeout)).was_taken)
 
     async def run_now(
         self,
@@ -509,6 +512,10 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
 
     async def _call(self, method: str, request: object, timeout: float | None) -> Any:
         return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout))
+
+    async def _call_once(self, method: str, request: object, timeout: float | None) -> Any:
+        """After a lost response, a retry would report that there was nothing to do, or hit a newer job."""
+        return await self._connection.call(method, request, timeout_s=self._timeout_s(timeout), is_idempotent=False)
 
     def _timeout_s(self, timeout: float | None) -> float:
         return self._timeout if timeout is None else check_timeout(timeout)

@@ -161,8 +161,9 @@ class Connection(LoopBound):
         vhost: str | None = None,
         timeout_s: float | None = None,
         rejection: Callable[[grpc.aio.AioRpcError], BrokerError | None] = lambda _: None,
+        is_idempotent: bool = True,
     ) -> Any:
-        """Make an idempotent call, and retry it until it succeeds.
+        """Make a call, and retry it until it succeeds.
 
         Args:
             method: `Service.Method`, or a bare method name of the MQEndpoints or Admin service.
@@ -173,6 +174,7 @@ class Connection(LoopBound):
             timeout_s: Seconds for the whole call, including login and retries. With 0, each member is tried once. With
                 None, attempts start within the connection's `timeout_s`, and each has the timeout `call_s`.
             rejection: Returns the exception for an error that must not be retried, or None.
+            is_idempotent: Whether to retry also after an attempt that may have taken effect.
 
         Raises:
             BrokerError: The call was rejected, or no member completed it in time.
@@ -195,6 +197,8 @@ class Connection(LoopBound):
                     raise rejected from error
                 may_be_done = may_be_done or is_outcome_unknown(error)
                 self.recover(session, error)
+                if may_be_done and not is_idempotent:
+                    raise UnavailableError(error.details() or "the connection broke", "OUTCOME_UNKNOWN") from error
                 raise
             self.status.note_success()
             return response
