@@ -170,7 +170,8 @@ def _key_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
         if options.unique_until in ("ack", "delivery"):
             remedies.append("consume its messages")
         text = f"{taken:,} of {most:,} unique keys are taken, and at the limit new ones are rejected."
-        yield QueueProblem(QueueProblemKind.MANY_KEYS, f"{text} To free keys, {' and '.join(remedies)}.")
+        remedy = " and ".join(remedies) or "consume its messages, or lower their unique-for"  # They have own rules.
+        yield QueueProblem(QueueProblemKind.MANY_KEYS, f"{text} To free keys, {remedy}.")
 
 
 def _retention_problems(queue: pb.Queue) -> Iterator[QueueProblem]:

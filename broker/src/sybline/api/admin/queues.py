@@ -339,7 +339,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
             "last_vhost_full_ms_ago": _age_ms(stats.last_vhost_full_ms, now_ms) or None,
             "unique_keys": stats.unique_keys if stats.has_unique_jobs else None,
-            "max_unique_keys": UNIQUE_KEYS_MAX if stats.options.is_unique else None,
+            "max_unique_keys": UNIQUE_KEYS_MAX if stats.has_unique_jobs else None,
             "error_text_bytes": stats.error_text_bytes or None,
         },
         totals={
