@@ -22,7 +22,7 @@ class JobApp:
     """An application in a directory. Its worker is restarted when it dies, as by a supervisor."""
 
     def __init__(self, directory: Path, module: str, url: str) -> None:
-        self.directory, self._module = directory, module
+        self.directory, self._module, self.url = directory, module, url
         environment = {**os.environ, "BROKER_URL": url, "PYTHONPATH": str(ROOT / "tests/integration/jobs/programs")}
         self._options: dict[str, Any] = {"cwd": directory, "env": environment, "text": True}
         self._worker: subprocess.Popen[str] | None = None
@@ -47,6 +47,12 @@ class JobApp:
         with (self.directory / "worker.log").open("a") as log:
             command = [PYTHON, "-m", *arguments]
             self._worker = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True, **self._options)
+
+    async def stop_worker(self) -> None:
+        """Shut the worker down gracefully."""
+        assert self._worker is not None
+        self._worker.terminate()
+        assert await asyncio.to_thread(self._worker.wait, HANG_S) == 0
 
     def _kill_worker(self) -> None:
         if self._worker is not None:
