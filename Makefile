@@ -171,12 +171,15 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
-test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, and taskiq
+test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, taskiq, and Django's tasks; DJANGO_PYTHON=version or path (default 3.12)
 	JOBS_PYTHON=$(abspath $(BIN))/python $(BIN)/pytest tests/integration/jobs
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/jobs
 	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . celery==5.5.0 gevent 'taskiq==0.13.*' taskiq-aio-pika
 	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/integration/jobs/taskiq_column.py \
 	  tests/integration/jobs/test_celery_workers.py
+	.venv-tools/bin/uv venv -q --clear --python $(or $(DJANGO_PYTHON),3.12) build/django
+	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
+	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/integration/jobs/django_tasks.py
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py

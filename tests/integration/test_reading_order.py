@@ -22,6 +22,7 @@ pytestmark = pytest.mark.integration
 NAVIGATION: Final = re.findall(r"^ +- (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
 GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
     "autoscaling.md",
+    "celery-from-redis.md",
     "celery.md",
     "docker.md",
     "finding-jobs.md",
