@@ -54,6 +54,7 @@ nav:
   - Background jobs:
       - Run Celery:
           - celery.md
+          - celery-from-redis.md
           - jobs.md
       - Limit it:
           - tutorials/celery.md

@@ -8,6 +8,10 @@ from typing import Final
 DOCS: Final = Path(__file__).resolve().parents[1]
 
 
+class Link(str):
+    """A link in Markdown, which a table does not escape."""
+
+
 def read_title(page: Path) -> str:
     """Return the heading in a page's first line."""
     return page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")
@@ -27,6 +31,8 @@ def to_anchor(heading: str) -> str:
 
 def escape(value: object) -> str:
     """Return a plain text in one line, in which only backticks keep their meaning."""
+    if isinstance(value, Link):
+        return value
     parts = " ".join(str(value).split()).split("`")
     parts[::2] = [re.sub(r"([|\[*])", r"\\\1", part).replace("<", "&lt;") for part in parts[::2]]  # outside code
     return "`".join(parts)

@@ -5,6 +5,8 @@
 administration.md:
   entries: reference/definitions.md#entries
   file-format: reference/definitions.md#file-format
+amqp.md:
+  headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
   differences-from-rabbitmq: reference/celery.md#differences-from-rabbitmq
   sending-tasks: reference/celery.md#sending-tasks
@@ -24,12 +26,23 @@ comparison.md:
   comparison-with-rabbitmq-and-jetstream: comparison.md#message-brokers
 configuration.md:
   variables-of-the-original-sybline: aliases.md#variables-of-the-original-sybline
+consuming.md:
+  long-jobs-through-restarts: long-jobs.md
+getting-started.md:
+  next-steps: index.md
+kubernetes-resources.md:
+  conditions: reference/operator.md#conditions
+kubernetes.md:
+  labels-and-annotations: reference/clusters.md#labels
 login.md:
   login-rate: performance.md#login-rate
   rules: reference/login.md#validation-of-tokens
+moving-messages.md:
+  when-a-queue-moves: reference/move.md#when-a-queue-moves
 operations/backup.md:
   write-once-buckets: reference/backups.md#write-once-buckets
   layout-of-the-store: reference/backups.md#layout-of-the-store
+  cost: reference/backups.md#cost
 operations/damaged-data.md:
   how-damage-is-found: reference/storage.md#how-damage-is-found
   during-a-repair: operations/damaged-data.md#a-repair-does-not-finish
@@ -39,6 +52,8 @@ operations/damaged-log.md:
   if-no-good-copy-is-left: operations/damaged-data.md#no-good-copy-is-left
   mirrors: reference/storage.md#mirrors
   the-last-write: reference/storage.md#the-last-write
+operations/failover.md:
+  how-long-planned-changes-take: operations/upgrade.md
 operations/state-checks.md:
   "": operations/damaged-data.md
   a-member-differs-from-the-majority: operations/damaged-data.md#a-member-differs-from-the-majority
@@ -56,6 +71,9 @@ rabbitmq-import.md:
   repairing-queues-of-an-earlier-import: operations/earlier-releases.md#repairing-queues-of-an-earlier-import
   importing-over-http: reference/definitions.md#importing-over-http
   exporting: reference/definitions.md#exporting
+  the-management-api: reference/definitions.md#importing-over-http
+rabbitmq-tools.md:
+  tested-versions: management-api.md#tested-tools
 rest.md:
   short-routes: reference/api.md#short-routes
   methods: reference/api.md#methods
@@ -70,7 +88,19 @@ rest.md:
 routing.md:
   cc-and-bcc: reference/routing.md#cc-and-bcc
   limits: reference/routing.md#limits
+security.md:
+  roles-and-permissions-rbac: permissions.md
+sizing.md:
+  connections: reference/limits.md#connections
 streams.md:
   size: performance.md#size
   speed: performance.md#speed
   size-and-speed: performance.md#streams
+tracing.md:
+  spans: reference/tracing.md#spans
+  rules: reference/tracing.md#headers
+unique-jobs.md:
+  rabbitmqs-plugin: reference/unique-jobs.md#rabbitmqs-plugin
+virtual-hosts.md:
+  shared-resources: reference/limits.md#shared-resources
+  floods: reference/limits.md#floods

@@ -9,7 +9,7 @@ from typing import Any, Final
 import yaml
 
 from docs.generate.commands import describe_commands
-from docs.generate.markdown import DOCS, format_table, read_title
+from docs.generate.markdown import DOCS, Link, format_table, read_title
 from docs.generate.permission_table import list_rows
 from sybline import limits
 from sybline.config.keys import KEYS
@@ -129,13 +129,14 @@ def _metrics() -> Iterator[str]:
     yield "## Alerts"
     groups = _read_yaml("charts/sybline-operator/files/alerts.yaml")["groups"]
     rules = (rule for group in groups for rule in group["rules"])
-    yield format_table(
-        ("alert", "severity", "summary"),
-        (
-            (f"`{rule['alert']}`", rule["labels"]["severity"], re.sub("{{.*?}}", "…", rule["annotations"]["summary"]))
-            for rule in rules
-        ),
-    )
+    yield format_table(("alert", "severity", "summary", "what to do"), map(_describe_alert, rules))
+
+
+def _describe_alert(rule: dict[str, Any]) -> tuple[str, ...]:
+    summary = re.sub(r"\{\{ with .*?\{\{ end \}\}", "", rule["annotations"]["summary"])
+    runbook = rule["annotations"]["runbook_url"].removeprefix("docs/")
+    link = Link(f"[{read_title(DOCS / runbook.partition('#')[0])}](../{runbook})")
+    return f"`{rule['alert']}`", rule["labels"]["severity"], re.sub("{{.*?}}", "…", summary), link
 
 
 def _queue_options() -> Iterator[str]:

@@ -62,12 +62,12 @@ def test_every_alert_has_a_severity_and_a_description() -> None:
             assert rule["annotations"]["summary"], rule["alert"]
 
 
-def test_the_runbook_has_advice_for_exactly_the_shipped_alerts() -> None:
+def test_the_page_on_monitoring_has_advice_for_each_alert_that_links_to_it() -> None:
     page = (CHARTS.parent / "docs/operations/monitoring.md").read_text()
-    rows_with_advice = re.findall(r"^\| (`Sybline[^|]+)\| [^|\s]", page, re.MULTILINE)
-    assert set(re.findall(r"`(\w+)`", "".join(rows_with_advice))) == set(
-        re.findall(r"- alert: (\w+)", ALERTS.read_text())
-    )
+    advised = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`Sybline[^|]+)\| [^|\s]", page, re.MULTILINE))))
+    rules = [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
+    linking = {rule["alert"] for rule in rules if "monitoring.md" in rule["annotations"]["runbook_url"]}
+    assert linking <= advised <= {rule["alert"] for rule in rules}
 
 
 @pytest.mark.slow
