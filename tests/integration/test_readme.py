@@ -87,10 +87,11 @@ async def send_twice_and_crash(reader: Reader, cluster: Cluster) -> None:
 
 async def find_the_failed_task(reader: Reader) -> None:
     peek, redrive = reader.take_commands("Failed tasks")
-    [find] = reader.take_commands("Find any task")
+    find, figures = reader.take_commands("Find any task")
     await reader.wait_for_output(peek, r"nobody .* LookupError: no such account")
     assert "nobody" in await reader.type(find)
     assert "nobody" not in await reader.type(find.replace("LookupError", "KeyError"))
+    await reader.wait_for_output(figures, r"tasks\.sync +30 +0 +1 ")
     await reader.type(redrive)
     await wait_for(lambda: len(reader.find_logged("raised unexpected")) == 2, what="the task has run again")
 
