@@ -52,6 +52,8 @@ operations/damaged-log.md:
   if-no-good-copy-is-left: operations/damaged-data.md#no-good-copy-is-left
   mirrors: reference/storage.md#mirrors
   the-last-write: reference/storage.md#the-last-write
+operations/earlier-releases.md:
+  features-of-each-release: operations/upgrade.md#mixed-releases
 operations/failover.md:
   how-long-planned-changes-take: operations/upgrade.md
 operations/state-checks.md:

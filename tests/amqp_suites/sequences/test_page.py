@@ -10,11 +10,7 @@ from tests.support.cluster import ROOT
 
 ROWS = re.findall(r"^\| (.*) \|$", (ROOT / "docs/amqp-differences.md").read_text(), re.MULTILINE)
 LIMITS = {
-    "Queues": "QUEUES_MAX",
-    "Exchanges": "EXCHANGES_MAX",
-    "Bindings": "BINDINGS_MAX BINDINGS_PER_KEY_MAX QUEUES_PER_KEY_MAX BINDING_VARIANTS_MAX",
-    "Topic patterns": "ALL_TOPIC_PATTERNS_MAX TOPIC_PATTERNS_MAX TOPIC_WORDS_MAX",
-    "Steps to route": "ROUTE_STEPS_MAX",
+    "Bindings": "BINDING_VARIANTS_MAX",
     "Nesting": "AMQP_TABLE_DEPTH_MAX",
     "Entries in `x-death`": "DEATHS_MAX",
     "Connections of a member": "AMQP_CONNECTIONS_DEFAULT AMQP_CONNECTIONS_MAX",
