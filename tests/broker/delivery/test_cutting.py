@@ -1,9 +1,11 @@
 """Renewals, acks and nacks of many messages are split into commands of bounded size."""
 
+from unittest import mock
+
 import pytest
 
 from sybline.delivery import batcher, consumer, consumers, cutting
-from sybline.state_machine.commands import Caller, Nack, PositionRange, Reject
+from sybline.state_machine.commands import Caller, Nack, PositionRange, Reject, RenewAll
 from sybline.state_machine.queues.queue import Queue
 from tests.broker.delivery.multiplexers import Scene, Worker
 from tests.support.replicas import batch, ranges_of
@@ -27,14 +29,14 @@ async def holding(scene: Scene, ranges: int) -> Worker:
 
 
 def count_by_entry(scene: Scene, monkeypatch: pytest.MonkeyPatch, method: str) -> dict[int, int]:
-    """Count the calls of a method of queues in each log entry."""
+    """Count the ranges that a method of queues handles in each log entry: one for a call, or the number it returns."""
     calls: dict[int, int] = {}
     original = getattr(Queue, method)
 
     def counted(*arguments):
-        index = scene.log.machine._state.index
-        calls[index] = calls.get(index, 0) + 1
-        return original(*arguments)
+        index, ranges = scene.log.machine._state.index, original(*arguments)
+        calls[index] = calls.get(index, 0) + (ranges or 1)
+        return ranges
 
     monkeypatch.setattr(Queue, method, counted)
     return calls
@@ -46,7 +48,7 @@ async def test_lease_renewal_is_split_into_bounded_commands_that_renew_each_unac
     scene, held = Scene(), (4, 101, 6, 3, 10, 11)
     for ranges in held:
         await holding(scene, ranges)
-    calls = count_by_entry(scene, monkeypatch, "renew")
+    calls = count_by_entry(scene, monkeypatch, "renew_alike")
     scene.log.advance(10)
     monkeypatch.setattr(consumers, "RENEW_S", 0.01)
     scene.consumers[0]._renew_leases()
@@ -54,6 +56,26 @@ async def test_lease_renewal_is_split_into_bounded_commands_that_renew_each_unac
     scene.log.advance(10)
     assert sum(calls.values()) == scene.log.machine.queue("q").leased == sum(held)
     assert 1 < min(calls.values()) <= max(calls.values()) <= MOST
+
+
+async def test_ranges_of_one_lease_are_renewed_together_but_only_within_the_given_keys() -> None:
+    scene = Scene()
+    own = (await holding(scene, MOST)).consumer.holder.consumer
+    await holding(scene, 3)
+    leased = scene.log.machine._state.queues["q"].leased
+    before = list(leased)
+    scene.log.advance(5)
+    with mock.patch.object(Queue, "renew_alike", autospec=True, side_effect=Queue.renew_alike) as renew:
+        scene.log.apply(RenewAll(own[-8:], own, own, consumer.LEASE_MS, before[2].key, before[7].key))
+    is_later = [new.deadline_ms > old.deadline_ms for old, new in zip(before, leased, strict=True)]
+    assert (is_later, renew.call_count) == ([False] * 2 + [True] * 5 + [False] * 6, 1)
+    scene.log.machine.check_invariants()
+
+
+async def test_scattered_backlog_is_leased_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = count_by_entry(scene := Scene(), monkeypatch, "lease")
+    await holding(scene, 95)
+    assert (sum(calls.values()), max(calls.values())) == (95, MOST)
 
 
 async def test_lease_renewal_is_not_split_into_several_commands_at_state_version_3() -> None:

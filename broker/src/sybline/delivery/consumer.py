@@ -134,6 +134,7 @@ class Consumer:
         self.unacked = 0
         self._shared: SharedCredit | None = None
         self._reserved = 0
+        self._lease_max = BATCH_WEIGHT_MAX  # Messages that make about that many ranges, judging by the last lease.
         self._pace = _ProcessingRateEstimate(clock)
         self._has_asked = False
         self._is_paused = False  # Its last lease command was not applied.
@@ -283,7 +284,7 @@ class Consumer:
         if not (self.unacked or self._reserved):
             share = max(share, min(available, self._pace.messages_per_lease))
             self._pace.on_lease_requested()
-        amount = min(share, self.credit - self._reserved, limits.FETCH_AMOUNT_MAX)
+        amount = min(share, self.credit - self._reserved, self._lease_max, limits.FETCH_AMOUNT_MAX)
         if self._shared is not None and not (amount := self._shared.take(self, amount)):
             return None
         self._reserved += amount
@@ -300,6 +301,7 @@ class Consumer:
             if outcome.deliveries:
                 messages = sum([each.count for each in outcome.deliveries])
                 self.credit -= messages
+                self._lease_max = BATCH_WEIGHT_MAX * messages // len(outcome.deliveries)
                 self._pace.on_lease(messages, is_idle=not self.unacked)
                 self.unacked += messages
                 self._has_session = True

@@ -3,6 +3,7 @@
 A broken invariant raises AssertionError. It is a bug of the state machine, never the fault of a command.
 """
 
+from collections import Counter
 from itertools import pairwise
 
 from sybline import limits
@@ -168,7 +169,7 @@ def _check_leases(state: State, queue: Queue) -> None:
     leased = 0
     for consumer, holding in queue.holdings.items():
         assert consumer, "a holder has an identity (N-7)"
-        messages = 0
+        ends = Counter[int]()
         assert holding.messages <= limits.LEASED_PER_CONSUMER_MAX
         for key, deadline_ms in holding.deadlines.items():
             span = queue.leased.at(key)
@@ -177,8 +178,8 @@ def _check_leases(state: State, queue: Queue) -> None:
             assert span.deadline_ms == deadline_ms
             assert holding.due_ms <= max(deadline_ms, state.now_ms)
             assert span.acquired_count > 0
-            messages += span.count
-        assert holding.messages == messages
+            ends[deadline_ms] += span.count
+        assert (holding.messages, holding.ends) == (ends.total(), ends)
         leased += holding.messages
         assert state.holders[consumer][queue.number] is queue
     assert leased == queue.leased.messages

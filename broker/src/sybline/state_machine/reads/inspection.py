@@ -93,10 +93,7 @@ class InspectionReads:
         found = self._state.queues.get(queue)
         if found is None:
             return
-        since_ms: dict[bytes, int] = {}
-        for span in found.leased:
-            since_ms[span.holder] = min(span.since_ms, since_ms.get(span.holder, span.since_ms))
-        for consumer, earliest_ms in since_ms.items():
+        for consumer, earliest_ms in found.leased.earliest_since_ms().items():
             session = self._state.sessions.get(consumer)
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
 

@@ -187,7 +187,7 @@ def _stats(queue: Queue) -> QueueStats:
         oldest_ms=_oldest_ms(queue),
         counters=counters.copied(),
         number=queue.number,
-        oldest_unacked_ms=queue.leased.earliest_since_ms(),
+        oldest_unacked_ms=min(queue.leased.earliest_since_ms().values(), default=None),
         last_rejected_ms=queue.last_rejected_ms,
         last_vhost_full_ms=queue.last_vhost_full_ms,
         declared=queue.declared,

@@ -34,7 +34,7 @@ def reschedule_lease_expiry(state: State, queue: Queue, consumer: bytes, holding
     if not holding.deadlines:
         state.drop_lease_record(queue, consumer)
         return
-    holding.due_ms = min(holding.deadlines.values())
+    holding.due_ms = min(holding.ends)
     state.dues.add(holding.due_ms, queue, consumer)
 
 

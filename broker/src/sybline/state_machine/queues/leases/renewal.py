@@ -43,9 +43,10 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     def change() -> AnyReply:
         timeouts_ms = dict(command.timeouts_ms)
         for session, queue, holding in renewed:
-            keys = (
-                holding.keys_between(command.first_key, command.end_key) if command.end_key else holding.sorted_keys()
-            )
+            if command.end_key:
+                keys = holding.keys_between(command.first_key, command.end_key, queue.leased)
+            else:
+                keys = holding.sorted_keys()
             timeout_ms = timeouts_ms.get(session.consumer, None if has_endless_leases(state, session) else 0)
             _renew(state, queue, keys, command.lease_ms, timeout_ms)
             # Otherwise ticks would check each at its own time.
@@ -78,12 +79,13 @@ def lease_records_of_process(
 
 def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, timeout_ms: int | None = 0) -> None:
     """Renew leases up to the age `timeout_ms`. With 0 the default applies, and with None there is no limit."""
-    for key in keys:
-        span = queue.leased.at(key)
+    done = 0
+    while done < len(keys):
+        span = queue.leased.at(keys[done])
         assert span is not None
         now_ms = state.now_ms
         until_ms = now_ms + lease_ms if timeout_ms is None else renewed_deadline_ms(span, lease_ms, now_ms, timeout_ms)
-        queue.renew(span, span.count, max(span.deadline_ms, until_ms))
+        done += queue.renew_alike(span, len(keys) - done, max(span.deadline_ms, until_ms))
 
 
 def renewed_deadline_ms(span: MessageRange, lease_ms: int, now_ms: int, timeout_ms: int = 0) -> int:

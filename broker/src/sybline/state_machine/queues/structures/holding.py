@@ -1,6 +1,9 @@
 """The leases of one consumer in one queue."""
 
-from sybline.state_machine.queues.structures.ranges import MessageRange
+from collections.abc import Iterable
+from itertools import islice
+
+from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 
 
 class ConsumerLeases:
@@ -32,10 +35,21 @@ class ConsumerLeases:
             del self.ends[part.deadline_ms]
         self.messages -= part.count
 
+    def postpone(self, keys: Iterable[int], messages: int, from_ms: int, to_ms: int) -> None:
+        """Give whole ranges that have the deadline `from_ms` a later one."""
+        self.deadlines.update(dict.fromkeys(keys, to_ms))
+        self.ends[to_ms] = self.ends.get(to_ms, 0) + messages
+        self.ends[from_ms] -= messages
+        if not self.ends[from_ms]:
+            del self.ends[from_ms]
+
     def sorted_keys(self) -> list[int]:
         """Return the first sort key of each range that the consumer leases, sorted."""
         return sorted(self.deadlines)
 
-    def keys_between(self, first: int, end: int) -> list[int]:
-        """Like `sorted_keys`, but only the keys in [first, end)."""
+    def keys_between(self, first: int, end: int, leased: RangeSet) -> list[int]:
+        """Like `sorted_keys`, but only the keys in [first, end). `leased` has the ranges of all consumers."""
+        of_all = list(islice(leased.keys_between(first, end), len(self.deadlines)))
+        if len(of_all) < len(self.deadlines):  # The shorter list is searched.
+            return list(filter(self.deadlines.__contains__, of_all))
         return sorted([key for key in self.deadlines if first <= key < end])

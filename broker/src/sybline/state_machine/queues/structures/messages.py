@@ -412,6 +412,13 @@ class QueueMessages(Paged):
             holding.add(span)
             self.leased.replace(span)
 
+    def renew_alike(self, span: MessageRange, most: int, deadline_ms: int) -> int:
+        """Renew a range and following ones with the same history, up to `most` in all, and return their number."""
+        from_ms, span.deadline_ms = span.deadline_ms, deadline_ms
+        keys, messages = self.leased.replace_alike(span, most)
+        self.holdings[span.holder].postpone(keys, messages, from_ms, deadline_ms)
+        return len(keys)
+
     def end_lease(self, part: MessageRange) -> None:
         """Remove messages from a leased range. The caller must move them to another state or out of the queue."""
         self.holdings[part.holder].remove(part, is_rest_left=self.leased.remove(part))

@@ -7,8 +7,10 @@ so changing it does not change the set. This module does not depend on queues or
 
 import struct
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from operator import itemgetter
 from typing import Any, ClassVar, Final, Self
 
 from msgspec import Struct
@@ -24,7 +26,8 @@ NO_CHUNKS: Final[Any] = ()
 _SPARE_HISTORIES: Final = 32  # Unreferenced histories are compacted only beyond this many.
 _ROW: Final = struct.Struct("<IIH")  # body size, second of entry, number of the history
 _HISTORY: Final = struct.Struct("<II17pQQQQQ")  # the other fields of a range, in their order
-_SINCE_FIELD: Final = 4  # of a history
+_HISTORY_BYTES: Final = (8, 9)  # Where a row has the number of its history.
+_HOLDER_AND_SINCE: Final = itemgetter(2, 4)  # of a history
 _DEADLINE: Final = slice(25, 33)  # The bytes of `deadline_ms` in a history.
 _PAGE: Final = struct.Struct("<II")  # ranges, histories
 ATTEMPTS_MAX: Final = (1 << 32) - 1  # A history stores the number of attempts in 32 bits.
@@ -97,10 +100,18 @@ class RangeChunk(Paged):
             self.keys[at], self.counts[at], size_bytes, entered_s, *_HISTORY.unpack(self.histories[history])
         )
 
-    def earliest_since_ms(self) -> int:
-        """Return the earliest lease start time, without the cost of building MessageRange objects."""
-        used = {history for _, _, history in _ROW.iter_unpack(self.rows)}
-        return int(min(_HISTORY.unpack(self.histories[history])[_SINCE_FIELD] for history in used))
+    def lease_starts(self) -> Iterator[tuple[bytes, int]]:
+        """Yield the pairs of `holder` and `since_ms` that occur, without the cost of building MessageRange objects."""
+        used = dict.fromkeys(map(itemgetter(2), _ROW.iter_unpack(self.rows)))
+        return (_HOLDER_AND_SINCE(_HISTORY.unpack(self.histories[history])) for history in used)
+
+    def count_alike(self, at: int, most: int) -> int:
+        """Return how many ranges from index `at` on share their history, up to `most`."""
+        start = at * _ROW.size
+        for place in _HISTORY_BYTES:
+            column = self.rows[start + place : start + most * _ROW.size : _ROW.size]
+            most = len(column) - len(column.lstrip(column[:1]))
+        return most
 
     def insert(self, at: int, span: MessageRange) -> None:
         """Insert a range before the one at `at`."""
@@ -113,6 +124,12 @@ class RangeChunk(Paged):
         """Replace the delivery history of the range at index `at` with that of `span`."""
         start = at * _ROW.size
         self.rows[start : start + _ROW.size] = self._row(span)
+
+    def replace_alike(self, at: int, ranges: int, span: MessageRange) -> None:
+        """Give `ranges` ranges from index `at` on the delivery history of `span`."""
+        start, row = at * _ROW.size, self._row(span)
+        for place in _HISTORY_BYTES:
+            self.rows[start + place : start + ranges * _ROW.size : _ROW.size] = row[place : place + 1] * ranges
 
     def _row(self, span: MessageRange) -> bytes:
         history = _HISTORY.pack(
@@ -285,6 +302,19 @@ class RangeSet:
         chunk.mark_dirty()
         chunk.replace(at, span)
 
+    def replace_alike(self, span: MessageRange, most: int) -> tuple["array[int]", int]:
+        """Like `replace`, and also for following ranges that had the same history, up to `most` ranges in all.
+
+        Return their keys and their number of messages. The ranges of one lease cost little more than one of them.
+        """
+        self.owner.mark_dirty()
+        number, at = self._find(span.key)
+        chunk = self._chunks[number]
+        chunk.mark_dirty()
+        ranges = chunk.count_alike(at, most)
+        chunk.replace_alike(at, ranges, span)
+        return chunk.keys[at : at + ranges], sum(chunk.counts[at : at + ranges])
+
     def clear(self) -> None:
         """Remove everything."""
         self.owner.mark_dirty()
@@ -339,6 +369,11 @@ class RangeSet:
                     yield chunk.span(place)
             number, at = number + 1, 0
 
+    def keys_between(self, first: int, end: int) -> Iterator[int]:
+        """Yield the keys in [first, end) at which a range begins."""
+        chunks = islice(self._chunks, max(0, bisect_right(self._firsts, first) - 1), bisect_left(self._firsts, end))
+        return chain.from_iterable(c.keys[bisect_left(c.keys, first) : bisect_left(c.keys, end)] for c in chunks)
+
     def extents(self) -> Iterator[tuple[int, int]]:
         """Yield the key and the count of each range, which is much faster than building the ranges."""
         for chunk in self._chunks:
@@ -348,9 +383,13 @@ class RangeSet:
         """Return the range with the smallest key."""
         return self._chunks[0].span(0) if self._chunks else None
 
-    def earliest_since_ms(self) -> int | None:
-        """Return the smallest `since_ms` of all ranges, or None if there are none."""
-        return min((chunk.earliest_since_ms() for chunk in self._chunks), default=None)
+    def earliest_since_ms(self) -> dict[bytes, int]:
+        """Return the smallest `since_ms` of each holder's ranges."""
+        earliest: dict[bytes, int] = {}
+        for chunk in self._chunks:
+            for holder, since_ms in chunk.lease_starts():
+                earliest[holder] = min(since_ms, earliest.get(holder, since_ms))
+        return earliest
 
     def __iter__(self) -> Iterator[MessageRange]:
         for chunk in self._chunks:
