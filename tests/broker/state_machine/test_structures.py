@@ -148,7 +148,7 @@ def test_message_range_set_matches_a_reference_model_after_random_changes_and_ch
 def change_range(rng: random.Random, held: RangeSet, model: dict[int, MessageRange], piece: MessageRange) -> None:
     if rng.random() < 0.3:
         piece.deadline_ms = rng.randrange(1 << 50)
-        held.replace(piece)
+        held.replace_alike(piece, 1)
         model[piece.key] = piece
         return
     start, end = sorted(rng.sample(range(piece.key, piece.end + 1), 2))

@@ -36,7 +36,7 @@ class ConsumerLeases:
         self.messages -= part.count
 
     def postpone(self, keys: Iterable[int], messages: int, from_ms: int, to_ms: int) -> None:
-        """Give whole ranges that have the deadline `from_ms` a later one."""
+        """Move the deadline of whole ranges from `from_ms` to `to_ms`."""
         self.deadlines.update(dict.fromkeys(keys, to_ms))
         self.ends[to_ms] = self.ends.get(to_ms, 0) + messages
         self.ends[from_ms] -= messages

@@ -400,17 +400,13 @@ class QueueMessages(Paged):
 
     def renew(self, span: MessageRange, messages: int, deadline_ms: int) -> None:
         """Renew the lease of the first messages of a range, and shorten `span` to those messages."""
-        holding = self.holdings[span.holder]
         if messages < span.count:
             span.count = messages
             self.end_lease(span)
             span.deadline_ms = deadline_ms
-            self.lease(holding, span)
+            self.lease(self.holdings[span.holder], span)
         else:
-            holding.remove(span, is_rest_left=False)
-            span.deadline_ms = deadline_ms
-            holding.add(span)
-            self.leased.replace(span)
+            self.renew_alike(span, 1, deadline_ms)
 
     def renew_alike(self, span: MessageRange, most: int, deadline_ms: int) -> int:
         """Renew a range and following ones with the same history, up to `most` in all, and return their number."""

@@ -120,11 +120,6 @@ class RangeChunk(Paged):
         self.counts.insert(at, span.count)
         self.rows[start:start] = self._row(span)
 
-    def replace(self, at: int, span: MessageRange) -> None:
-        """Replace the delivery history of the range at index `at` with that of `span`."""
-        start = at * _ROW.size
-        self.rows[start : start + _ROW.size] = self._row(span)
-
     def replace_alike(self, at: int, ranges: int, span: MessageRange) -> None:
         """Give `ranges` ranges from index `at` on the delivery history of `span`."""
         start, row = at * _ROW.size, self._row(span)
@@ -294,16 +289,8 @@ class RangeSet:
             self._split_chunk(number)
         return is_left
 
-    def replace(self, span: MessageRange) -> None:
-        """Update the delivery history of the stored range that has the key and count of `span`."""
-        self.owner.mark_dirty()
-        number, at = self._find(span.key)
-        chunk = self._chunks[number]
-        chunk.mark_dirty()
-        chunk.replace(at, span)
-
     def replace_alike(self, span: MessageRange, most: int) -> tuple["array[int]", int]:
-        """Like `replace`, and also for following ranges that had the same history, up to `most` ranges in all.
+        """Update the history of the stored range `span`, and of following ones that shared it, up to `most` in all.
 
         Return their keys and their number of messages. The ranges of one lease cost little more than one of them.
         """
