@@ -1,4 +1,4 @@
-"""The rate of each group and its exceptions, as docs/flow-control.md has them. tests/flow_control has the details."""
+"""The rate of each group and its overrides, as docs/flow-control.md has them. tests/flow_control has the details."""
 
 import pytest
 
@@ -45,13 +45,13 @@ async def test_group_can_be_paused_before_it_has_messages_and_its_requeued_ones_
         assert (running.group, info.blocked, info.leased, info.held_by) == ("late", 2, 0, "group_paused")
         await broker.update_group("q", "late", paused=False)
         assert ((again := await receive(consumer)).group, again.deliveries) == ("late", 2)
-    assert list(await broker.group_exceptions("q")) == ["early"]
+    assert list(await broker.group_overrides("q")) == list(await broker.group_exceptions("q")) == ["early"]
 
 
 async def test_group_is_named_by_a_text_or_an_integer(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.update_group("q", 42, paused=True)
-    assert list(await broker.group_exceptions("q")) == ["42"]
+    assert list(await broker.group_overrides("q")) == ["42"]
     with pytest.raises(TypeError, match="group must be a string or an integer, not bytes"):
         await broker.update_group("q", b"42", paused=True)
 

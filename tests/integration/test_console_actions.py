@@ -389,18 +389,19 @@ async def test_group_is_paused_limited_and_resumed_beside_its_name(page: Page, a
         await broker.create_queue("jobs")
         await broker.publish_many("jobs", [b"job"] * 5, group="acme")
         await page.goto("/queues?name=jobs")
-        largest, exceptions = page.get_by_label("Largest groups and jobs"), page.get_by_label("Exceptions for groups")
+        largest, overrides = page.get_by_label("Largest groups and jobs"), page.get_by_label("Overrides for groups")
         await largest.get_by_role("button", name="Pause").click()
         await fill(page, "Pause", "acme is paused.")
         await expect(page.get_by_label("Delivery")).to_contain_text("Held back by1 paused group")
-        await exceptions.get_by_role("button", name="Limits").click()
+        await overrides.get_by_role("button", name="Limits").click()
         await fill(page, "Change", "The limits were updated.", rate_limit="2/h")
-        await expect(exceptions).to_contain_text("2/h")
-        await exceptions.get_by_role("button", name="Pause a group").click()
-        await fill(page, "Pause", "new is paused.", group="new")
+        await expect(overrides).to_contain_text("2/h")
+        await overrides.get_by_role("button", name="Pause a group").click()
+        unknown = "The group has no messages (scheduled ones not counted), so check its name."
+        await fill(page, "Pause", f"new is paused. {unknown}", group="new ")
         await largest.get_by_role("button", name="Resume").click()
         await fill(page, "Resume", "acme is resumed.")
-        found = {name: each.specified() for name, each in (await broker.group_exceptions("jobs")).items()}
+        found = {name: each.specified() for name, each in (await broker.group_overrides("jobs")).items()}
         assert found == {"acme": {"rate_limit": 2, "rate_period_ms": 3_600_000}, "new": {"paused": True}}
 
 

@@ -1,4 +1,4 @@
-"""`sybline queues` with `--group`, and the exceptions of groups in definitions files."""
+"""`sybline queues` with `--group`, and the overrides of groups in definitions files."""
 
 import re
 from pathlib import Path
@@ -11,26 +11,27 @@ from tests.support.tenants import put_policy
 
 
 @pytest.fixture(autouse=True)
-async def _exceptions(typed: Typed) -> None:
+async def _overrides(typed: Typed) -> None:
     for command in ("create q", "pause q --group acme", "update q --group initech --rate-limit 5/m --max-unacked 10"):
         assert (await typed(f"queues {command}"))[0] == 0
 
 
-async def list_exceptions(typed: Typed) -> list[list[str]]:
-    return [re.split(r"  +", line) for line in (await typed("queues exceptions q"))[1].splitlines()[1:]]
+async def list_overrides(typed: Typed) -> list[list[str]]:
+    return [re.split(r"  +", line) for line in (await typed("queues overrides q"))[1].splitlines()[1:]]
 
 
-async def test_exceptions_are_listed_and_a_long_pause_is_flagged(api: Api, typed: Typed) -> None:
+async def test_overrides_are_listed_and_a_long_pause_is_flagged(api: Api, typed: Typed) -> None:
     api.log.advance(2 * 3_600)
-    assert await list_exceptions(typed) == [
+    assert await list_overrides(typed) == [
         ["acme", "for 2 h", "-", "-", "-", "0"],
         ["initech", "-", "5/m", "-", "10", "0"],
     ]
     shown = (await typed("queues show q"))[1]
-    assert re.search(r"^exceptions +2 groups, 1 paused;.*^trouble +long pause: One of its groups", shown, re.M | re.S)
+    assert re.search(r"^overrides +2 groups, 1 paused;.*^trouble +long pause: One of its groups", shown, re.M | re.S)
     assert "1 group still paused" in (await typed("queues resume q"))[1]
     await typed("queues resume q --group acme")
-    assert [row[0] for row in await list_exceptions(typed)] == ["initech"]
+    assert [row[0] for row in await list_overrides(typed)] == ["initech"]
+    assert await typed("queues exceptions q") == await typed("queues overrides q")  # Its name in release 0.7.0.
 
 
 async def test_change_that_does_less_than_it_seems_to_says_so(api: Api, typed: Typed) -> None:
@@ -50,18 +51,18 @@ async def test_option_that_a_group_cannot_have_is_named(typed: Typed) -> None:
     assert (status, "--message-ttl cannot be used with --group" in text) == (2, True)
 
 
-async def test_export_restores_the_exceptions_and_no_file_undoes_them_by_omission(typed: Typed, tmp_path: Path) -> None:
-    file, before = tmp_path / "definitions.yaml", await list_exceptions(typed)
+async def test_export_restores_the_overrides_and_no_file_undoes_them_by_omission(typed: Typed, tmp_path: Path) -> None:
+    file, before = tmp_path / "definitions.yaml", await list_overrides(typed)
     exported = (await typed("definitions export"))[1]
     for text in ("queues: {q: {max_attempts: 7}}", "queues: {q: {groups: {initech: {max_unacked: 10}}}}"):
         file.write_text(text)
         assert (await typed(f"definitions apply {file} --yes"))[0] == 0
-        assert await list_exceptions(typed) == before
+        assert await list_overrides(typed) == before
     await typed("queues delete q --yes")
     file.write_text(exported)
     assert (await typed(f"definitions apply {file} --yes"))[0] == 0
-    assert await list_exceptions(typed) == before
+    assert await list_overrides(typed) == before
     file.write_text("queues: {q: {groups: {acme: {paused: false}, initech: {rate_limit: 0}}}}")
     await typed(f"definitions apply {file} --yes")
-    assert await list_exceptions(typed) == [["initech", "-", "-", "-", "10", "0"]]
+    assert await list_overrides(typed) == [["initech", "-", "-", "-", "10", "0"]]
     assert "groups of queue" not in (await typed(f"definitions apply {file} --yes"))[1]

@@ -378,7 +378,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         request = queues_pb2.ConfigureGroupsRequest(name=queue, groups=[change])
         await self._calls_with_shared_timeout(timeout)("Queues.ConfigureGroups", request)
 
-    async def group_exceptions(self, queue: str, *, timeout: float | None = None) -> dict[str, QueueOptions]:
+    async def group_overrides(self, queue: str, *, timeout: float | None = None) -> dict[str, QueueOptions]:
         """Return what `update_group` has set in a queue, by the name of the group.
 
         Args:

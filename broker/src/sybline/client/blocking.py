@@ -329,7 +329,7 @@ class BlockingBroker(compat.BrokerAliases):
     create_queue = _make_blocking(BaseBroker.create_queue)
     update_queue = _make_blocking(BaseBroker.update_queue)
     update_group = _make_blocking(BaseBroker.update_group)
-    group_exceptions = _make_blocking(BaseBroker.group_exceptions)
+    group_overrides = _make_blocking(BaseBroker.group_overrides)
     queue_defaults = _make_blocking(BaseBroker.queue_defaults)
     delete_queue = _make_blocking(BaseBroker.delete_queue)
     purge = _make_blocking(BaseBroker.purge)

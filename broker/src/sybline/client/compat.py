@@ -1,4 +1,4 @@
-"""Backward-compatible aliases for the names of release 0.2.0. Using them raises no warning."""
+"""Backward-compatible aliases for the names of earlier releases. Using them raises no warning."""
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
@@ -34,6 +34,10 @@ class BrokerAliases:
     def look_up(self: Any, queue: str) -> Any:
         """Alias of `queue_info`."""
         return self.queue_info(queue)
+
+    def group_exceptions(self: Any, queue: str, *, timeout: float | None = None) -> Any:
+        """Alias of `group_overrides`."""
+        return self.group_overrides(queue, timeout=timeout)
 
 
 class MessageAliases:

@@ -1,4 +1,4 @@
-"""The part of `sybline queues` for single groups: `--group` of update, pause and resume, and `exceptions`."""
+"""The part of `sybline queues` for single groups: `--group` of update, pause and resume, and `overrides`."""
 
 from argparse import Namespace
 
@@ -8,7 +8,7 @@ from sybline.cli.output import CommandResult, format_duration, format_table, wit
 from sybline.client.listing import list_all
 from sybline.queue_options import BY_NAME, GROUP_EXCEPTION_OPTIONS, QueueOptions
 from sybline.queue_options.rates import Rate
-from sybline.util.text import escape_controls
+from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 
@@ -26,11 +26,13 @@ async def change_group(client: MemberClient, arguments: Namespace, options: Queu
         return CommandResult(group, "\n".join(format_table(without_empty_columns([_group_row(group)]))))
     outcomes = ("is paused", "was paused already") if options.paused else ("is resumed", "was not paused")
     done = f"group {escape_controls(group.group)} of queue {arguments.name} {outcomes[response.unchanged]}"
-    count = f"; its messages, without scheduled ones: {group.messages:,}" if group.HasField("messages") else ""
-    return CommandResult(group, done + count)
+    if group.HasField("messages"):
+        done += f"; {format_count(group.messages, 'message')} (scheduled ones not counted)"
+        done += ", so check its name" if options.paused and not group.messages else ""
+    return CommandResult(group, done)
 
 
-async def list_exceptions(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def list_overrides(client: MemberClient, arguments: Namespace) -> CommandResult:
     """List the groups of a queue that are paused or have limits of their own."""
     request = pb.ListGroupExceptionsRequest(name=arguments.name)
     found = await list_all(
@@ -42,7 +44,7 @@ async def list_exceptions(client: MemberClient, arguments: Namespace) -> Command
 
 def _group_row(group: pb.GroupException) -> dict[str, str]:
     options = group.options
-    has_rate = options.rate_limit or options.rate_period_ms  # A period alone has no effect, but is an exception.
+    has_rate = options.rate_limit or options.rate_period_ms  # A period alone has no effect, but is an override.
     return {
         "GROUP": group.group,
         "PAUSED": f"for {format_duration(group.paused_ms)}" if options.paused else "-",

@@ -21,9 +21,9 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
             ("held back by", describe_delivery_throttle(queue) + detail),
             *(("warning", each) for each in queue.flow.warnings),
         ]
-    if exceptions := queue.flow.group_exceptions:
+    if overrides := queue.flow.group_exceptions:
         paused = f", {queue.flow.paused_groups:,} paused" if queue.flow.paused_groups else ""
-        rows.append(("exceptions", f"{format_count(exceptions, 'group')}{paused}; `queues exceptions` lists them"))
+        rows.append(("overrides", f"{format_count(overrides, 'group')}{paused}; `queues overrides` lists them"))
     options = QueueOptions.effective_of(queue)
     if escaping := sum(each.automatic_acks for each in queue.consumers):
         text = f"does not hold for {format_count(escaping, 'consumer')} with automatic acks"

@@ -12,7 +12,7 @@ from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics,
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands import job_figures, purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
-from sybline.cli.commands.groups import change_group, list_exceptions
+from sybline.cli.commands.groups import change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
 from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
@@ -245,9 +245,9 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
     return CommandResult(queue, f"queue {queue.name} is resumed{still}")
 
 
-QUEUES.command("exceptions", "list the groups of a queue that are paused or have limits of their own", _NAME)(
-    list_exceptions
-)
+QUEUES.command(
+    "overrides", "list the groups of a queue that are paused or have limits of their own", _NAME, aliases=["exceptions"]
+)(list_overrides)
 
 
 def _read_options(arguments: Namespace) -> QueueOptions:

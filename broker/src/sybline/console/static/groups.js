@@ -12,25 +12,29 @@ const LIMITS = [
   { name: "max_unacked", label: "Max unacked", type: "number", min: 0, hint: "most messages that consumers hold" },
 ];
 const NAME_FIELD = { name: "group", label: "Group", hint: "it needs no messages yet", required: true };
+const NO_MESSAGES = "The group has no messages (scheduled ones not counted), so check its name.";
 
 async function change(name, group, options, done) {
-  const { warnings } = await call("Queues/ConfigureGroups", { name, groups: [{ group, options }] });
-  return [done, ...warnings.map((each) => `Warning: ${each}.`)].join(" ");
+  const { groups, warnings } = await call("Queues/ConfigureGroups", { name, groups: [{ group, options }] });
+  const unknown = groups[0].messages === "0" && options.paused !== false ? [NO_MESSAGES] : [];
+  return [done, ...unknown, ...warnings.map((each) => `Warning: ${each}.`)].join(" ");
 }
 
 /** Open the dialog that pauses or resumes a group. Without `group`, it asks for one. */
-const setPaused = (name, group, paused) =>
+function setPaused(name, group, paused) {
+  const nameOf = (given) => group ?? given.group.trim();
   ask({
     title: `${paused ? "Pause" : "Resume"} ${group ? `group ${group}` : "a group"}`,
     text: paused ? "Consumers get no further messages of this group. The others go on." : "It takes its turns again.",
     fields: group ? [] : [NAME_FIELD],
     action: paused ? "Pause" : "Resume",
-    shown: (given) => command(`queues ${paused ? "pause" : "resume"}`, name, ["--group", group ?? given.group]),
-    run: (given) =>
-      change(name, group ?? given.group, { paused }, `${group ?? given.group} is ${paused ? "paused" : "resumed"}.`),
+    shown: (given) => command(`queues ${paused ? "pause" : "resume"}`, name, ["--group", nameOf(given)]),
+    run: (given) => change(name, nameOf(given), { paused }, `${nameOf(given)} is ${paused ? "paused" : "resumed"}.`),
   });
+}
 
 function setLimits(name, group, options = {}) {
+  const nameOf = (given) => group ?? given.group.trim();
   const values = { ...options, rate_limit: describeRate(options) };
   const filled = (given) => LIMITS.map(({ name: key }) => [key, given[key].trim()]).filter(([, value]) => value);
   const flags = (given) => filled(given).map(([key, value]) => [`--${key.replace("_", "-")}`, value]);
@@ -39,10 +43,10 @@ function setLimits(name, group, options = {}) {
     text: "They replace the queue's limits per group. An empty field stays as it is, and 0 removes the group's own limit.",
     fields: [...(group ? [] : [NAME_FIELD]), ...LIMITS.map((each) => ({ ...each, value: values[each.name] ?? "" }))],
     action: "Change",
-    shown: (given) => command("queues update", name, ["--group", group ?? given.group], ...flags(given)),
+    shown: (given) => command("queues update", name, ["--group", nameOf(given)], ...flags(given)),
     run: async (given) =>
       filled(given).length
-        ? change(name, group ?? given.group, Object.fromEntries(filled(given)), "The limits were updated.")
+        ? change(name, nameOf(given), Object.fromEntries(filled(given)), "The limits were updated.")
         : "Nothing was changed.",
   });
 }
@@ -51,7 +55,7 @@ function setLimits(name, group, options = {}) {
  * Return the section, `load(queue)` and `draw(loaded)`, and `actionsOf(group)` for any list of groups on the page.
  * `queue` is as GetQueue returns it.
  */
-export function groupExceptions(name) {
+export function groupOverrides(name) {
   const rows = h("tbody"),
     note = h("p"),
     list = table(COLUMNS, rows);
@@ -63,8 +67,8 @@ export function groupExceptions(name) {
   );
   const section = h(
     "section.card.table",
-    { hidden: true, "aria-label": "Exceptions for groups" },
-    h("header.head", h("div", h("h2", "Exceptions for groups"), note), adding),
+    { hidden: true, "aria-label": "Overrides for groups" },
+    h("header.head", h("div", h("h2", "Overrides for groups"), note), adding),
     list,
   );
   let known = new Map(),
@@ -105,7 +109,7 @@ export function groupExceptions(name) {
     adding.hidden = !mayChange();
     list.hidden = !total;
     section.hidden = !(total || (mayChange() && (effective?.group_max_unacked || effective?.group_rate_limit)));
-    const cut = `The first ${groups.length} of ${count(total)}. \`sybline queues exceptions\` lists all.`;
+    const cut = `The first ${groups.length} of ${count(total)}. \`sybline queues overrides\` lists all.`;
     setText(note, total ? (isWhole ? "" : cut) : "No group is paused or has limits of its own.");
     const names = JSON.stringify([...known.keys()]);
     if (names !== before) rows.replaceChildren(...groups.map(drawRow)); // New rows would drop the focus.

@@ -6,7 +6,7 @@ import { bindingTable } from "./bindings.js";
 import { breakdown } from "./breakdown.js";
 import { depthChart, flowChart, polledChart } from "./chart.js";
 import { age, button, bytes, count, h, icon, messages, pairs, put, rate, setText } from "./dom.js";
-import { groupExceptions } from "./groups.js";
+import { groupOverrides } from "./groups.js";
 import { watch } from "./live.js";
 import { messageTable } from "./messages.js";
 import { sourceTable } from "./option_sources.js";
@@ -94,7 +94,7 @@ const toPublish = (key) => ["SubmitMessage", `sybline/${key}`];
 
 export function queuePage(main, name) {
   const figures = h("dl.card.facts-row");
-  const exceptions = groupExceptions(name);
+  const overrides = groupOverrides(name);
   let stats, readers;
   function showFigures(kinds) {
     stats = Object.entries(kinds).map(([label, read]) => [label, h("b", "–"), read]);
@@ -105,7 +105,7 @@ export function queuePage(main, name) {
     flow = flowChart();
   const charts = h("div.charts", depth.figure, flow.figure),
     waiting = messageTable(name, refresh),
-    largest = breakdown(name, showMatches, exceptions.actionsOf),
+    largest = breakdown(name, showMatches, overrides.actionsOf),
     consumers = consumerTable();
   const settings = h("p.soft"),
     troubles = h("ul.card.troubles", { "aria-label": "Needs attention" }),
@@ -167,7 +167,7 @@ export function queuePage(main, name) {
     const [data, bound] = await Promise.all([fetchData("queue", { name }), bindings.load()]);
     await loadVerdicts(data.queue.routing_keys.map(toPublish));
     const named = data.queue.stream && (await call("Queues/ListReaders", { name })).readers;
-    return [data, bound, named, await exceptions.load(data.queue)];
+    return [data, bound, named, await overrides.load(data.queue)];
   }
 
   main.append(
@@ -182,7 +182,7 @@ export function queuePage(main, name) {
     consumers.section,
     bindings.section,
     largest.section,
-    exceptions.section,
+    overrides.section,
     waiting.section,
   );
   return watch(
@@ -204,7 +204,7 @@ export function queuePage(main, name) {
       if (named && !readers) showAsStream();
       readers?.draw(named ?? [], queue.consumers);
       bindings.draw(bound);
-      exceptions.draw(groups, queue);
+      overrides.draw(groups, queue);
       sources.draw(queue);
       setText(settings, describe(applyPolicies(queue)));
       stats.forEach(([, value, read]) => setText(value, read(data.shown, queue)));
