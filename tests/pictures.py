@@ -13,6 +13,7 @@ from tests.integration.incident import Incident, delete_the_flood, select_the_ma
 from tests.support.amqp import serving_amqp
 from tests.support.browsers import chromium, open_page
 from tests.support.console_scene import PAGES, log_in, open_shop, serve_console, show
+from tests.support.job_scene import run_jobs
 
 FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
 QUALITY: Final = 80
@@ -46,7 +47,20 @@ async def main() -> None:
                 await show(page, name)
                 await page.evaluate(FIX_ADDRESSES)
                 (FOLDER / f"{name}-{look}.webp").write_bytes(await take(page))
+        await _picture_the_jobs(browser)
         await _picture_the_incident(browser)
+
+
+async def _picture_the_jobs(browser: Browser) -> None:
+    async with serving_amqp(cluster_id="shop-production") as amqp, serve_console(amqp.api) as address:
+        await run_jobs(amqp, minutes=62)
+        page = await open_page(browser, address)
+        await page.set_viewport_size(DESK | {"height": 620})
+        await page.goto("/jobs")
+        await log_in(page)
+        await page.mouse.move(0, 0)
+        await page.get_by_text("slower").wait_for()
+        (FOLDER / "jobs-light.webp").write_bytes(await take(page))
 
 
 async def _picture_the_incident(browser: Browser) -> None:

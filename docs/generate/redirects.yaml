@@ -34,6 +34,8 @@ kubernetes-resources.md:
   conditions: reference/operator.md#conditions
 kubernetes.md:
   labels-and-annotations: reference/clusters.md#labels
+console.md:
+  architecture: reference/console.md#architecture
 login.md:
   login-rate: performance.md#login-rate
   rules: reference/login.md#validation-of-tokens
@@ -76,6 +78,8 @@ rabbitmq-import.md:
   the-management-api: reference/definitions.md#importing-over-http
 rabbitmq-tools.md:
   tested-versions: management-api.md#tested-tools
+reference/flow-control.md:
+  exceptions: reference/flow-control.md#overrides
 rest.md:
   short-routes: reference/api.md#short-routes
   methods: reference/api.md#methods

@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import django
+from django.conf import settings
 from django.core.management import call_command
 
 
@@ -52,5 +53,6 @@ with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as data, ExitSta
         start(running, "celery", "-q", "-A", "shop", "worker", "-c", "2", "-n", name, "-f", f"{data}/{name}.log")
     login = urlsplit(broker["amqp"])
     print(f"Open {broker['console']} as {login.username}, with the password {unquote(login.password)}", flush=True)
-    print(f"Look at the queues shop and shop-dlq. The workers' logs are in {data}. Ctrl-C removes everything.")
+    print(f"Look at the page Jobs. The workers' logs are in {data}. Ctrl-C removes everything.")
+    print(f"To make one task slow and another fail, run: touch {settings.INCIDENT}", flush=True)
     place_orders()

@@ -19,7 +19,7 @@ from tests.support.transcripts import read_blocks
 from tests.support.waiting import HANG_S, wait_for
 
 BLOCKS: Final = read_blocks(ROOT / "docs/finding-jobs.md")
-MAIL_ERROR: Final = "ConnectionError: the mail server is down"
+MAIL_ERROR: Final = "ConnectionError: no answer for /invoices/"
 
 
 class Incident:
@@ -95,5 +95,5 @@ async def select_the_mail_errors(page: Page) -> None:
     await page.get_by_role("link", name="Dead letters", exact=True).click()
     await expect(page.get_by_role("row", name="reports-dlq")).to_contain_text("14 rejected by a consumer")
     await page.get_by_role("link", name="reports-dlq").click()
-    await page.get_by_role("link", name=MAIL_ERROR).click()
+    await page.get_by_role("link", name="ConnectionError").click()
     await expect(page.get_by_text("All that match: 12.")).to_be_visible()

@@ -4,8 +4,10 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.async_api import Page, expect
 
+from tests.support.amqp import serving_amqp
 from tests.support.browsers import chromium, open_page, watch_for_faults
-from tests.support.console_scene import PAGES, log_in, open_shop, show
+from tests.support.console_scene import PAGES, log_in, open_shop, serve_console, show
+from tests.support.job_scene import run_jobs
 
 pytestmark = pytest.mark.integration
 
@@ -28,6 +30,18 @@ async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
         await show(page, "queue")
         await page.get_by_role("button", name="Purge").click()
         faults += await find_faults(page, "dialog")
+        async with serving_amqp() as amqp, serve_console(amqp.api) as other:
+            await run_jobs(amqp, minutes=4)
+            page = await open_page(browser, other)
+            await page.goto("/jobs")
+            await page.evaluate(AXE_SCRIPT)
+            await log_in(page)
+            await page.get_by_text("slower").wait_for()
+            faults += await find_faults(page, "jobs")
+            await page.get_by_role("link", name="Failed").first.click()
+            await page.get_by_label("Select message 1", exact=True).check()
+            await page.get_by_label("Search all queues").fill("state:")
+            faults += await find_faults(page, "search")
     assert not faults + wrong, "\n".join(faults + wrong)
 
 

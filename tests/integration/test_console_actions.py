@@ -88,6 +88,7 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
             "Sybline",
             "Overview",
             "Queues",
+            "Jobs",
             "Dead letters",
             "Schedules",
             "Sessions",
@@ -150,7 +151,7 @@ async def test_dead_letter_is_shown_unchanged_and_can_be_redriven(page: Page, cl
     await expect(page.locator("pre")).to_have_text('{\n  "id": 9007199254740993,\n  "price": 1.50\n}')
     await page.locator("tr.full").get_by_role("button", name="Redrive").click()
     await expect(page.locator("dialog code")).to_contain_text("sybline queues redrive orders-dlq --id ")
-    await fill(page, "Redrive", "Done.")
+    await fill(page, "Redrive", "1 message moved.")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
     assert len(await client.fetch("orders")) == 1
 

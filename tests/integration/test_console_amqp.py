@@ -162,7 +162,7 @@ async def test_monitoring_user_has_read_only_access_to_clients_and_members(page:
     async with administer(amqp.api) as call:
         await call("Accounts.SetUserTags", accounts_pb2.SetUserTagsRequest(username="ann", tags=["monitoring"]))
     await log_in(page, "ann", "ann")
-    await expect(page.locator("nav li")).to_have_count(10)  # All but the users.
+    await expect(page.locator("nav li")).to_have_count(11)  # All but the users.
     for name, text in (("Members", "Log size"), ("Sessions", "1 of orders in us"), ("Connections", "1 channel")):
         await page.get_by_role("link", name=name, exact=True).click()
         await expect(page.get_by_text(text).first).to_be_visible()

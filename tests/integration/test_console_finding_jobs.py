@@ -1,5 +1,7 @@
 """docs/finding-jobs.md with a real Celery worker, in the console and on the command line; and the console's search."""
 
+import json
+import re
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -7,11 +9,13 @@ import pytest
 from playwright.async_api import Page, expect
 
 from sybline.service import scans
+from sybline.v1 import mq_pb2
 from tests.integration.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
 from tests.integration.incident import BLOCKS, MAIL_ERROR, Incident, delete_the_flood, select_the_mail_errors
 from tests.support.amqp import Amqp
 from tests.support.api_server import Api
 from tests.support.console_scene import fill, log_in, move_to
+from tests.support.job_scene import FAILING, SLOWER, run_jobs
 from tests.support.python_client import connect, total
 from tests.support.transcripts import is_as_shown
 
@@ -27,11 +31,14 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
     await page.get_by_label("Search messages").fill("globex-6")
     await page.keyboard.press("Enter")
     cells = page.locator(".messages tbody tr:visible td")
-    await expect(cells).to_contain_text(["1", "shop.send_invoiceglobex-6", "globex", '[["globex", 6]', "blocked"])
+    await expect(cells).to_contain_text(
+        ["1", "shop.send_invoiceglobex-6", "globex", "send_invoice('globex', 6)", "blocked"]
+    )
     with incident.running_worker():
         await incident.wait_for_dead_letters()
         await select_the_mail_errors(page)
-        await expect(page.locator(".messages .preview small")).to_have_text([MAIL_ERROR] * 12)
+        await expect(page.locator(".messages .preview small")).to_contain_text([MAIL_ERROR] * 12)
+        await expect(page.locator(".messages tr:not(.full) td:last-child")).to_have_text(["1"] * 12)  # Failed
         (tmp_path / "mail-server-is-up").touch()
         await page.get_by_role("button", name="Redrive matching").click()
         await expect(page.get_by_role("dialog")).to_contain_text("Matching in reports-dlq: 12 messages.")
@@ -70,16 +77,16 @@ async def test_partial_counts_say_so_and_users_texts_stay_text(
     await expect(page.get_by_text("These counts cover only the first 2 of 5 messages.")).to_be_visible()
     await page.get_by_role("button", name="Count all").click()
     await expect(page.get_by_text("cover only")).to_be_hidden()
-    for link in await page.get_by_role("link", name=HOSTILE).all():
+    for link in await page.get_by_role("link", name="<img src=x").all():
         await link.click()
         await expect(
             page.locator(".messages :is(.job > *, td.group, .preview small)").filter(has_text=HOSTILE)
         ).to_have_count(4)
         await expect(page.get_by_text("All that match: 1.")).to_be_visible()
-    assert await page.get_by_role("link", name=HOSTILE).count() == 3
-    await page.get_by_label("Search messages").fill("state:running")
+    assert await page.get_by_role("link", name="<img src=x").count() == 3
+    await page.get_by_label("Search messages").fill("state:stuck")
     await page.keyboard.press("Enter")
-    await expect(page.get_by_text("There is no state running.")).to_be_visible()
+    await expect(page.get_by_text("There is no state stuck.")).to_be_visible()
     await expect(page.get_by_role("button", name="Delete matching")).to_be_hidden()
 
 
@@ -111,6 +118,123 @@ async def test_actions_use_the_typed_search_and_stop_at_the_confirmed_number(pag
         await broker.publish("q", b"later")
         await fill(page, "Delete the messages", f"2 messages deleted. {more}")
     assert (total(api), total(api, "q-dlq")) == (1, 2)
+
+
+async def search(page: Page, text: str) -> None:
+    await page.get_by_label("Search all queues").fill(text)
+    await page.keyboard.press("Enter")
+
+
+async def test_search_at_the_top_covers_all_queues_and_forgives_while_deleting_stays_exact(
+    page: Page, api: Api
+) -> None:
+    async with connect(api) as broker:
+        for queue in ("billing-eu", "billing-us"):
+            await broker.create_queue(queue, dead_letters=True)
+        for queue, job, group, order in (
+            ("billing-eu", "send_invoice", "Café Noir", 1),
+            ("billing-eu", "send_invoice", "acme", 2),
+            ("billing-eu", "resend_invoice", "acme", 3),
+            ("billing-us", "send_invoice", "acme", 4),
+        ):
+            headers = {"task": f"billing.tasks.{job}", "argsrepr": f"({order}, '****')"}
+            await broker.publish(queue, b'[[0, "4111 1111"], {}, {}]', headers=headers, group=group)
+        async with broker.consume("billing-us") as consumer:
+            await (await consumer.receive()).reject(error="ConnectionError: no answer for /orders/4")
+    await log_in(page)
+    calls = {n: f"{'re' * (n == 3)}send_invoice({n}, '****')" for n in range(1, 5)}
+    for text, orders in (
+        ("task:send_invoice", [4, 1, 2]),
+        ("group: acme state:waiting", [2, 3]),
+        ("state:failed", [4]),
+        ("café SEND_INVOICE queue:billing-eu", [1]),
+    ):
+        await search(page, text)
+        await expect(page.locator("button.body")).to_have_text([calls[each] for each in orders])
+    await search(page, "customer:acme")
+    await expect(page.get_by_role("status")).to_contain_text("No message matches in 2 queues. customer: is no key")
+
+    await page.get_by_label("Search all queues").fill("gr")
+    await page.get_by_role("option", name="group:").first.click()
+    await expect(page.get_by_role("listbox").get_by_role("option")).to_have_text(["group:acme", 'group:"Café Noir"'])
+    for key in ("ArrowUp", "Enter", *"send_invoice", "Enter"):
+        await page.keyboard.press(key)
+    await page.get_by_role("link", name="billing-eu").click()
+    exact = page.get_by_label("Search messages")
+    await expect(exact).to_have_value('group:"Café Noir" job:billing.tasks.send_invoice')
+    await expect(page.get_by_text("All that match: 1.")).to_be_visible()
+    await exact.fill("job:send_invoice")
+    await page.get_by_role("button", name="Delete matching").click()
+    await expect(page.get_by_text("This search is exact")).to_be_visible()
+    await page.get_by_role("link", name="Search all queues").click()
+    await expect(page.get_by_role("status")).to_have_text("Found in 2 of 2 queues.")
+
+
+async def test_search_says_what_it_may_not_see_and_continues_on_request(page: Page, api: Api) -> None:
+    names = [f"mail-{number:02}" for number in range(12)]
+    async with connect(api) as broker:
+        for name in (*names, "payroll"):
+            await broker.create_queue(name)
+            await broker.publish_many(name, [b"job"] * (11 if name == names[-1] else 1))
+    async with api.client() as admin:
+        role = {"role": "mailer", "actions": {"PeekQueue": "allow:*,deny:payroll", "PurgeQueue": "allow:*"}}
+        await admin.call("CreateRole", mq_pb2.CreateRoleRequest(role=json.dumps(role)))
+    await api.add_user("ann", "mailer")
+    await log_in(page, "ann", "ann")
+    await search(page, "job")
+    await expect(page.get_by_role("status")).to_have_text(
+        "Found in 10 of 12 queues. Not searched to the end: 2 queues."
+    )
+    await expect(page.get_by_text("Not searched, because you may not peek: 1 queue.")).to_be_visible()
+    await page.get_by_role("button", name="Search on").click()
+    await expect(page.get_by_role("status")).to_have_text("Found in 12 of 12 queues.")
+    await page.get_by_role("button", name="Show more").click()
+    await expect(page.get_by_label(names[-1])).to_contain_text("All that match: 11.")
+
+
+async def test_selected_rows_are_run_now_deleted_and_redriven(page: Page, api: Api) -> None:
+    async with connect(api) as broker, api.client() as worker:
+        await broker.create_queue("q", dead_letters=True)
+        await broker.publish_many("q", [b"expired 1", b"expired 2", b"expired 3"], ttl=1)
+        api.log.advance(2)
+        await broker.publish_many("q", [b"later 1", b"later 2", b"later 3"], delay="1d")
+        await log_in(page)
+        await move_to(page, "/queues?name=q")
+        for number in (1, 3):
+            await page.get_by_role("row", name=f"later {number}").get_by_role("checkbox").check()
+        await expect(page.get_by_role("button", name="Redrive selected")).to_be_hidden()
+        await page.get_by_role("button", name="Run selected now").click()
+        await fill(page, "Run now", "2 messages made ready.")
+        await expect(page.get_by_role("cell", name="ready")).to_have_count(2)
+        await page.get_by_label("Select all shown").check()
+        await page.get_by_role("button", name="Delete selected").click()
+        assert [body for _, body in await worker.fetch("q", 1)] == [b"later 1"]
+        await fill(page, "Delete", "2 messages deleted. Not deleted: 1 (gone, or unacked).")
+        await search(page, "expired")
+        await page.get_by_label("Select message 2").check()
+        await page.get_by_role("button", name="Redrive selected").click()
+        await fill(page, "Redrive", "1 message moved.")
+        await expect(page.locator("button.body")).to_have_text(["expired 1", "expired 3"])
+
+
+async def test_jobs_that_fail_or_slow_down_now_come_first_and_lead_to_their_messages(page: Page, amqp: Amqp) -> None:
+    await run_jobs(amqp, minutes=7)
+    await log_in(page)
+    await page.get_by_role("link", name="Jobs").click()
+    await expect(page.locator("td.text b")).to_contain_text([FAILING, SLOWER, "facturación", "update_product"])
+    failed = total(amqp.api, "shop-dlq")
+    flags = [f"failing: {failed} in 5 min", re.compile(r"^slower: [23]\d\d ms → 2\.\d s$")]
+    await expect(page.locator("td.text .warn")).to_have_text(flags)
+    await expect(page.get_by_label("What the figures lack")).to_contain_text("cover only the last")
+    for job, link, calls in (
+        (SLOWER, "Waiting", ["charge('Café Noir'"] * 2),
+        (SLOWER, "Running", ["charge('Café Noir'"]),
+        (FAILING, "Failed", ["send_invoice("] * min(failed, 10)),
+    ):
+        await page.get_by_role("row", name=job).get_by_role("link", name=link).click()
+        await expect(page.locator("button.body")).to_contain_text(calls)
+        await expect(page.locator("button.body")).to_have_count(len(calls))
+        await page.go_back()
 
 
 async def test_consumer_links_to_its_running_jobs(page: Page, api: Api) -> None:

@@ -18,7 +18,7 @@ document.querySelector("form button").click();
 """
 
 
-async def test_firefox_logs_in_and_shows_the_overview_and_a_queue(tmp_path: Path) -> None:
+async def test_firefox_logs_in_and_shows_the_overview_a_queue_and_a_search(tmp_path: Path) -> None:
     async with open_shop(samples=3) as console, open_firefox(tmp_path) as tab:
         await tab.open(console)
         await tab.wait_text("h1", "Log in")
@@ -28,4 +28,7 @@ async def test_firefox_logs_in_and_shows_the_overview_and_a_queue(tmp_path: Path
         await tab.run("document.querySelector('.todo a').click()")
         await tab.wait_text("h1", "reports")
         await tab.wait_text("tbody .body", "customer")
+        await tab.run("document.querySelector('.finder input').value = 'EXPIRED card'")
+        await tab.run("document.querySelector('.finder').requestSubmit()")
+        await tab.wait_text(".found", "payments-dlq")
         assert tab.errors == []

@@ -3,7 +3,8 @@
 import random
 import time
 
-from celery import shared_task
+from celery import Task, shared_task
+from django.conf import settings
 
 from shop.models import Order
 
@@ -11,17 +12,19 @@ from shop.models import Order
 @shared_task(tenant="merchant")
 def charge(merchant: str, order: int) -> None:
     """Take the payment of an order."""
-    time.sleep(0.3)
+    time.sleep(1.5 if settings.INCIDENT.exists() else 0.3)
     Order.objects.filter(pk=order).update(is_paid=True)
     send_invoice.delay(order)  # It inherits the tenant.
     update_report.apply_async([merchant], countdown=10)
 
 
-@shared_task(autoretry_for=(ConnectionError,), max_retries=1, default_retry_delay=2)
-def send_invoice(order: int) -> None:
-    """Mail an invoice. Some fail twice, and become dead letters."""
-    if random.random() < 0.3:
-        raise ConnectionError("the mail server is down")
+@shared_task(bind=True, autoretry_for=(ConnectionError,), max_retries=1, default_retry_delay=2)
+def send_invoice(self: Task, order: int) -> None:
+    """Mail an invoice. Some need a second attempt. During an incident all fail, and become dead letters."""
+    if settings.INCIDENT.exists():
+        raise PermissionError(f"the mail server denies /invoices/{order}.pdf")
+    if not self.request.retries and random.random() < 0.3:
+        raise ConnectionError("the mail server is busy")
 
 
 @shared_task(unique=True, unique_until="delivery")

@@ -129,6 +129,33 @@ async def test_amqp_headers_and_properties_match_as_a_peek_shows_them(amqp: Amqp
     assert await find(client, contains="nested") == []  # It is only a name.
 
 
+async def test_loose_search_ignores_case_and_modules_and_needs_every_word(
+    amqp: Amqp, client: Client, queue: None
+) -> None:
+    channel = await amqp.channel()
+    for job, group, order, customer in (
+        ("billing.tasks.send_invoice", "Café-Noir", 300, "Zoë Müller"),
+        ("billing.tasks.resend_invoice", "Café-Noir", 1300, "Ann"),
+        ("billing.jobs:send_invoice", "acme", 3001, "Bob"),
+    ):
+        headers = {"task": job, "x-sybline-group": group, "id": f"Order-{order}", "x-exception-message": "ReadTimeout"}
+        channel.publish("q", json.dumps([[order, customer], {}, {}]).encode(), headers=headers)
+    await channel.call("basic.qos")
+
+    async def search(*words: str, loose: bool = True, **conditions: str) -> list[int]:
+        responses = await scan(client, "FindMessages", name="q", filter=conditions, loose=loose, words=words)
+        return [json.loads(each.body)[0][0] for response in responses for each in response.messages]
+
+    assert await search(job="Send_Invoice") == [300, 3001]
+    assert await search(job="send_invoice", loose=False) == await search(job="invoice") == []
+    assert await search(group="CAFÉ-noir", error="timeout") == await search("invoice", "café") == [300, 1300]
+    assert await search("zoë müller") == await search("300") == await search("order-300", "noir") == [300]
+    assert await search("acme", "ann") == await search("x-exception") == await search(error="refused") == []
+    for words in ([""], ["word"] * 17):
+        with refused("INVALID_ARGUMENT", "up to 16 words"):
+            await search(*words)
+
+
 TRACEBACK = "Traceback (most recent call last):\n  File \"a.py\", line 1, in f\n    g()\nKeyError: 'vat'\n"
 DRAMATIQ = {"queue_name": "q", "actor_name": "mail", "args": [], "options": {"traceback": TRACEBACK}, "message_id": "7"}
 ENVELOPE = {"body": "W10=", "headers": {"task": "mail", "id": "7"}, "properties": {"correlation_id": "7"}}
@@ -181,6 +208,7 @@ async def test_stream_is_searched_and_counted_from_any_start_but_not_purged(api:
 @pytest.mark.parametrize(
     ("method", "fields", "text"),
     [
+        ("RunMatching", {"ids": [1], "all": True}, "no other field but name"),
         ("PurgeMatching", {}, "the filter has no condition; PurgeQueue acts on all"),
         ("PurgeMatching", {"all": True, "count": 0}, "count selects no messages"),
         ("PurgeMatching", {"all": True, "filter": {"job": "mail"}}, "cannot be used together"),

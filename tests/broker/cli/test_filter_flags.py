@@ -13,7 +13,7 @@ from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.signals import StoppedBySignal
 from sybline.errors import OutcomeUnknown
-from sybline.service import scans
+from sybline.service import message_filter, scans
 from sybline.state_machine.commands import Purge
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
@@ -62,6 +62,36 @@ def answer_yes(monkeypatch: pytest.MonkeyPatch, api: Api, meanwhile: int | None 
 
 def words(text: str) -> list[list[str]]:
     return [line.split() for line in text.splitlines()]
+
+
+async def test_errors_are_counted_by_type_with_an_example_and_a_type_selects_exactly(api: Api, typed: Typed) -> None:
+    errors = [f"ConnectionError: no answer for /orders/{10_400 + n}" for n in range(9)] + [
+        "redis.ConnectionError: down"
+    ]
+    async with connect(api) as broker:
+        for error in errors:
+            await broker.publish("q", b"[[1], {}, {}]", headers={"task": "a.notify", "x-exception-message": error})
+    _, said = await typed("queues count q --by error --job a.notify")
+    assert words(said)[:2] == [["MESSAGES", "ERROR", "TYPE", "EXAMPLE"], ["9", "ConnectionError", *errors[0].split()]]
+    _, said = await typed("queues count q --by error --error-type ConnectionError")
+    assert words(said)[1:10] == [["1", *each.split()] for each in errors[:9]]
+    _, said = await typed("queues count q --by error --by error_type --job a.notify --output json")
+    texts, types = (each["values"] for each in json.loads(said)["tallies"])
+    assert [each["value"] for each in texts] == errors  # As in release 0.7.0.
+    assert types[0] == {"value": "ConnectionError", "messages": 9, "example": errors[0]}
+    assert await typed("queues purge q --error-type ConnectionError --yes") == (0, "9 messages deleted")
+    assert (await typed("queues peek q --job a.notify"))[1].endswith("  notify(1)")
+
+
+async def test_member_without_types_of_errors_counts_their_texts(typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(message_filter._FIELDS, "error_type")
+    status, said = await typed("queues count q-dlq --by error")
+    assert (status, "cannot group errors by type" in said, ["MESSAGES", "ERROR"] in words(said)) == (0, True, True)
+
+
+async def test_rejected_message_has_failed_once(typed: Typed) -> None:
+    heads, row = words((await typed("queues peek q-dlq --count 1"))[1])[:2]
+    assert (heads[4], row[row.index("discarded") - 1]) == ("FAILED", "1")
 
 
 async def test_count_and_show_list_the_largest_values_and_what_they_leave_out(typed: Typed) -> None:

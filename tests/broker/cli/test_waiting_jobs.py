@@ -1,5 +1,7 @@
 """The commands that change a waiting job, or free its key."""
 
+import json
+
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.python_client import connect
@@ -30,4 +32,8 @@ async def test_run_now_takes_a_filter_and_a_count(api: Api, typed: Typed) -> Non
     assert (status, "only scheduled and delayed" in text) == (1, True)
     assert await typed("queues run-now q --group a --count 2 --yes") == (0, "2 messages made ready")
     assert await typed("queues run-now q --group a --yes") == (0, "1 message made ready")
-    assert await typed("queues run-now q --yes") == (0, "2 messages made ready")
+    last = json.loads((await typed("queues peek q --state scheduled --output json"))[1])["messages"][-1]["id"]
+    assert (await typed(f"queues run-now q --id {last} --group b --yes"))[0] == 2
+    for said in ("1 message made ready", "0 messages made ready"):
+        assert await typed(f"queues run-now q --id {last} --yes") == (0, said)
+    assert await typed("queues run-now q --yes") == (0, "1 message made ready")

@@ -6,8 +6,12 @@ import traceback
 
 import pytest
 
+from sybline.service.job_calls import describe_call
 from sybline.service.jobs import MessageContent
+from sybline.service.searching import classify_error
+from sybline.state_machine.queues.structures.error_texts import kind_of
 from sybline.util.error_texts import describe_error
+from sybline.v1.streams_pb2 import Headers
 
 
 def content(body: str) -> MessageContent:
@@ -42,3 +46,49 @@ def test_error_of_an_exception_group_is_that_of_its_members() -> None:
         raise ExceptionGroup("outer", [ExceptionGroup("inner", [member.value]), KeyError(1), KeyError(1)])
     job = {"actor_name": "mail", "options": {"traceback": "".join(traceback.format_exception(group.value))}}
     assert describe_error(group.value) == content(json.dumps(job)).error() == "ConnectionError: down\nKeyError: 1"
+
+
+@pytest.mark.parametrize(
+    ("error", "kind"),
+    [
+        ("ConnectionError: no answer for /orders/10417", "ConnectionError"),
+        ("botocore.errorfactory.NoSuchKey: Müller/2027-01.pdf", "botocore.errorfactory.NoSuchKey"),
+        ("django.http.response.Http404", "django.http.response.Http404"),
+        ("S3UploadFailedError: no bucket\nKeyError: 1", "S3UploadFailedError"),
+        ("socket.gaierror: [Errno -2] Name or service not known", "socket.gaierror"),
+        ("TimeLimitExceeded(30)", "TimeLimitExceeded"),
+        (kind_of("ConnectionError: trimmed for lack of memory"), "ConnectionError"),
+        ("dial tcp 10.4.0.17:5432: connection refused", "dial tcp * connection refused"),
+        ("ord_8f3a: can't mail zoë@example.com for 'Café Noir'\nat line 3", "* can't mail * for *"),
+        ("", ""),
+    ],
+)
+def test_type_of_an_error_is_its_class_or_its_text_without_what_varies(error: str, kind: str) -> None:
+    assert classify_error(error) == kind
+
+
+CELERY = {"task": "billing.tasks.send_invoice"}
+
+
+@pytest.mark.parametrize(
+    ("headers", "body", "call"),
+    [
+        (CELERY | {"argsrepr": "(300,)", "kwargsrepr": "{}"}, "", "send_invoice(300)"),
+        (CELERY | {"argsrepr": "<hidden>", "kwargsrepr": "{}"}, '[["4111"], {}, {}]', "send_invoice(<hidden>)"),
+        (
+            CELERY | {"argsrepr": "['Zoë']", "kwargsrepr": """{'to': {'cc': 1}, 'note': "('a': b", 'at': date(1)}"""},
+            "",
+            """send_invoice('Zoë', to={'cc': 1}, note="('a': b", at=date(1))""",
+        ),
+        (CELERY, '[[300], {"to": "Zo\\u00eb"}, null]', "send_invoice(300, to='Zoë')"),
+        ({}, '{"actor_name": "mail", "args": [1, null], "kwargs": {}}', "mail(1, None)"),
+        ({"task_name": "app.jobs:mail"}, '{"args": [], "kwargs": {"n": 1}}', "mail(n=1)"),
+        ({}, '{"headers": {"task": "a.b", "argsrepr": "(1,)", "kwargsrepr": null}, "properties": {}}', "b(1)"),
+        (CELERY | {"argsrepr": repr(["é" * 500])}, "", f"send_invoice('{'é' * 141}…"),
+        (CELERY, "[" * 5_000, ""),
+        ({}, "[[300], {}, {}]", ""),
+    ],
+    ids=range(10),
+)
+def test_job_is_shown_as_a_call(headers: dict[str, str], body: str, call: str) -> None:
+    assert describe_call(MessageContent(body.encode(), Headers(texts=headers).SerializeToString(), "")) == call

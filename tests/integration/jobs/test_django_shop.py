@@ -1,22 +1,26 @@
 """examples/django-shop, as `make shop` starts it."""
 
 import asyncio
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from playwright.async_api import expect
 
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import ask
+from tests.support.browsers import chromium, open_page
 from tests.support.cluster import ADMIN_PASSWORD, ROOT
+from tests.support.console_scene import log_in
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
-async def test_shop_charges_orders_and_drops_duplicate_reports(tmp_path: Path) -> None:
+async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_console(tmp_path: Path) -> None:
     async def has_traffic() -> bool:
         queues = (await ask(f"127.0.0.1:{ports['grpc']}", "Queues.ListQueues", pb.ListQueuesRequest())).queues
         return any(each.dead_letter_queue == "shop-dlq" and each.totals.duplicates for each in queues)
@@ -30,6 +34,30 @@ async def test_shop_charges_orders_and_drops_duplicate_reports(tmp_path: Path) -
         try:
             assert ADMIN_PASSWORD.encode() in await asyncio.to_thread(shop.stdout.readline)
             await wait_until(has_traffic, what="a report is dropped", poll_s=1)
+            _, last = [await asyncio.to_thread(shop.stdout.readline) for _ in range(2)]
+            await asyncio.to_thread(subprocess.run, last.decode().partition("run: ")[2], shell=True, check=True)
+            await find_the_incident(f"http://127.0.0.1:{ports['console']}")
         finally:
             shop.terminate()
         assert await asyncio.to_thread(shop.wait, HANG_S) == 0
+
+
+async def find_the_incident(console: str) -> None:
+    """Follow "Which job is slow or failing?" of docs/console.md. Each job is two clicks from the overview."""
+    async with chromium() as browser:
+        page = await open_page(browser, console)
+        await page.goto("/")
+        await log_in(page)
+        await page.get_by_role("link", name="Jobs").click()
+        first = page.locator("tbody tr").first
+        await expect(first).to_contain_text(re.compile(r"shop\.tasks\.send_invoice.*failing"))
+        await first.get_by_role("link", name="Failed").click()
+        denied = re.compile(r"send_invoice\((\d+)\)PermissionError: the mail server denies /invoices/\1\.pdf")
+        await expect(page.locator(".preview").first).to_have_text(denied)
+
+        await page.get_by_role("link", name="Overview").click()
+        await page.get_by_role("link", name="Jobs").click()
+        charge = page.get_by_role("row", name="shop.tasks.charge")
+        await expect(charge.get_by_role("cell").nth(5)).to_have_text(re.compile(r"^(1\.[5-9]|[2-9]\.\d|\d\d\.\d) s"))
+        await charge.get_by_role("link", name="Running").click()
+        await expect(page.locator("button.body").first).to_have_text(re.compile(r"charge\('\w+', \d+\)"))

@@ -56,6 +56,8 @@ from sybline.v1 import queues_pb2 as pb
 _PAGES: Final = (
     "overview",
     "queues",
+    "jobs",
+    "search",
     "exchanges",
     "policies",
     "dead-letters",

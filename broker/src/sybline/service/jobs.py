@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -113,11 +114,16 @@ class MessageContent:
 
     def has_decoded_text(self, text: str) -> bool:
         """Return whether the body has a text behind JSON's escapes, or in the base64 of Celery's envelope."""
+        return any(text in each for each in self.decoded_texts())
+
+    def decoded_texts(self) -> Iterator[str]:
+        """Yield the body without JSON's escapes, and the task in Celery's envelope. Each may be empty."""
         body = bytes(self.body)
-        if _has_escaped_text(body, text):
-            return True
-        task = self._unwrap_task() if b'"base64"' in body else b""
-        return text.encode() in task or _has_escaped_text(task, text)
+        yield _undo_escapes(body)
+        if b'"base64"' in body:
+            task = self._unwrap_task()
+            yield task.decode(errors="surrogateescape")
+            yield _undo_escapes(task)
 
     def _unwrap_task(self) -> bytes:
         envelope = self._parse_body()
@@ -182,15 +188,15 @@ def _decode_json(body: bytes | memoryview) -> _JsonBody:
         return _decoder.decode(text.encode(errors="replace"))
 
 
-def _has_escaped_text(body: bytes, text: str) -> bool:
-    """Search a JSON document with its escapes undone. It is read as one string, which is far faster than parsing it."""
+def _undo_escapes(body: bytes) -> str:
+    """Return a JSON document without escapes, or "" if it has none. Reading it as one string is faster than parsing."""
     if b"\\" not in body or not body.lstrip().startswith((b"{", b"[", b'"')):
-        return False
+        return ""
     quoted = body.replace(rb"\\", rb"\u005c").replace(rb"\"", b'"').replace(b'"', rb"\"")
     try:
-        return text in json.loads(b'"%s"' % quoted, strict=False)
+        return str(json.loads(b'"%s"' % quoted, strict=False))
     except ValueError:  # It is not JSON.
-        return False
+        return ""
 
 
 def _summarize_traceback(text: str) -> str:

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, TypeAlias
 from sybline import limits
 from sybline.service.errors import TrustedText
 from sybline.service.jobs import MessageContent
+from sybline.service.searching import LooseSearch, classify_error
 from sybline.service.validation import invalid
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.scanning import ScannedMessage
@@ -16,6 +17,7 @@ from sybline.state_machine.queues.structures.states import LEASED
 REASONS: Final = (DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW)
 GROUP: Final = "group"
 STATE: Final = "state"
+ERROR_TYPE: Final = "error_type"
 _HEADER: Final = "header:"
 _STATE_LABELS: Final = {LEASED: "unacked"}  # A count names the states as the manual does.
 
@@ -34,12 +36,14 @@ class MessageFilter(NamedTuple):
     job_id: str = ""
     holder: bytes = b""  # The consumer that leases it.
     error: str = ""
+    error_type: str = ""
     only_dead_letters: bool = False
+    loose: LooseSearch | None = None  # Only for a search, and never for a change.
 
     @property
     def needs_content(self) -> bool:
         """Whether the body or the headers of a message decide."""
-        return bool(self.headers or self.contains or self.job or self.job_id or self.error)
+        return any((self.headers, self.contains, self.job, self.job_id, self.error, self.error_type, self.loose))
 
     @property
     def possible_states(self) -> frozenset[str]:
@@ -79,6 +83,10 @@ class MessageFilter(NamedTuple):
             return False
         if self.error and self.error not in _read_error(message, content):
             return False
+        if self.error_type and _read_error_type(message, content) != self.error_type:
+            return False
+        if self.loose and not self.loose.accepts(content, _read_error(message, content)):
+            return False
         return self.is_text_stored(message, content) or content.has_decoded_text(self.contains)
 
     def is_text_stored(self, message: ScannedMessage, content: MessageContent) -> bool:
@@ -104,10 +112,15 @@ def _read_error(message: ScannedMessage, content: MessageContent) -> str:
     return message.error or content.error()
 
 
+def _read_error_type(message: ScannedMessage, content: MessageContent) -> str:
+    return classify_error(_read_error(message, content))
+
+
 def _read_header(name: str, _: ScannedMessage, content: MessageContent) -> str:
     return content.header(name) or ""
 
 
+ERROR_TEXT: Final = CountedField("error", _read_error, needs_content=True)
 _FIELDS: Final = {
     each.name: each
     for each in (
@@ -116,7 +129,8 @@ _FIELDS: Final = {
         CountedField(STATE, lambda each, _: _STATE_LABELS.get(each.state, each.state)),
         CountedField("reason", lambda each, _: "" if each.dead_letter_info is None else each.dead_letter_info.reason),
         CountedField("source", lambda each, _: "" if each.dead_letter_info is None else each.dead_letter_info.queue),
-        CountedField("error", _read_error, needs_content=True),
+        ERROR_TEXT,
+        CountedField(ERROR_TYPE, _read_error_type, needs_content=True),
     )
 }
 

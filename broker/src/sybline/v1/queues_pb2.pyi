@@ -704,7 +704,7 @@ class PeekMessagesResponse(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[StoredMessage, _Mapping]]] = ..., next: _Optional[int] = ...) -> None: ...
 
 class StoredMessage(_message.Message):
-    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset", "destination", "priority", "group", "ready_at_ms", "expires_at_ms", "job", "job_id", "error")
+    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset", "destination", "priority", "group", "ready_at_ms", "expires_at_ms", "job", "job_id", "error", "call")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -723,6 +723,7 @@ class StoredMessage(_message.Message):
     JOB_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    CALL_FIELD_NUMBER: _ClassVar[int]
     id: int
     state: MessageState
     body: bytes
@@ -741,10 +742,11 @@ class StoredMessage(_message.Message):
     job: str
     job_id: str
     error: str
-    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ..., destination: _Optional[_Union[_streams_pb2.Destination, _Mapping]] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., ready_at_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    call: str
+    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ..., destination: _Optional[_Union[_streams_pb2.Destination, _Mapping]] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., ready_at_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., error: _Optional[str] = ..., call: _Optional[str] = ...) -> None: ...
 
 class MessageFilter(_message.Message):
-    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error")
+    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error", "error_type")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -761,6 +763,7 @@ class MessageFilter(_message.Message):
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    ERROR_TYPE_FIELD_NUMBER: _ClassVar[int]
     group: str
     headers: _containers.ScalarMap[str, str]
     states: _containers.RepeatedScalarFieldContainer[MessageState]
@@ -770,7 +773,8 @@ class MessageFilter(_message.Message):
     job_id: str
     session: str
     error: str
-    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    error_type: str
+    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ..., error_type: _Optional[str] = ...) -> None: ...
 
 class ScanProgress(_message.Message):
     __slots__ = ("complete", "cursor", "first_cursor", "scanned", "total")
@@ -787,20 +791,24 @@ class ScanProgress(_message.Message):
     def __init__(self, complete: _Optional[bool] = ..., cursor: _Optional[str] = ..., first_cursor: _Optional[str] = ..., scanned: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class FindMessagesRequest(_message.Message):
-    __slots__ = ("name", "filter", "cursor", "page_size", "body_bytes_max", "start")
+    __slots__ = ("name", "filter", "cursor", "page_size", "body_bytes_max", "start", "loose", "words")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     BODY_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
+    LOOSE_FIELD_NUMBER: _ClassVar[int]
+    WORDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     filter: MessageFilter
     cursor: str
     page_size: int
     body_bytes_max: int
     start: str
-    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., start: _Optional[str] = ...) -> None: ...
+    loose: bool
+    words: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., start: _Optional[str] = ..., loose: _Optional[bool] = ..., words: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FindMessagesResponse(_message.Message):
     __slots__ = ("messages", "progress")
@@ -843,12 +851,14 @@ class Tally(_message.Message):
     def __init__(self, by: _Optional[str] = ..., values: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., cut: _Optional[int] = ...) -> None: ...
 
 class ValueCount(_message.Message):
-    __slots__ = ("value", "messages")
+    __slots__ = ("value", "messages", "example")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    EXAMPLE_FIELD_NUMBER: _ClassVar[int]
     value: str
     messages: int
-    def __init__(self, value: _Optional[str] = ..., messages: _Optional[int] = ...) -> None: ...
+    example: str
+    def __init__(self, value: _Optional[str] = ..., messages: _Optional[int] = ..., example: _Optional[str] = ...) -> None: ...
 
 class PurgeMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "leased", "count", "all", "decode")
@@ -881,18 +891,20 @@ class PurgeMatchingResponse(_message.Message):
     def __init__(self, purged: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ..., kept_encoded: _Optional[int] = ...) -> None: ...
 
 class RunMatchingRequest(_message.Message):
-    __slots__ = ("name", "filter", "cursor", "count", "all")
+    __slots__ = ("name", "filter", "cursor", "count", "all", "ids")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     ALL_FIELD_NUMBER: _ClassVar[int]
+    IDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     filter: MessageFilter
     cursor: str
     count: int
     all: bool
-    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., count: _Optional[int] = ..., all: _Optional[bool] = ...) -> None: ...
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., count: _Optional[int] = ..., all: _Optional[bool] = ..., ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RunMatchingResponse(_message.Message):
     __slots__ = ("released", "progress")

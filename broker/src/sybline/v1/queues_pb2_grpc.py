@@ -318,7 +318,7 @@ class QueuesServicer:
     def RunMatching(self, request, context):
         """The next three need PurgeQueue on the queue, and state version 8.
 
-        End the delay or the backoff of the matching messages. This is a scan, so it also needs PeekQueue.
+        End the delay or the backoff of the matching messages. Without `ids` this is a scan, and also needs PeekQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

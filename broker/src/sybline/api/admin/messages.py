@@ -139,7 +139,7 @@ class MessageAdministration:
     async def purge_queue(self, call: Call, request: pb.PurgeQueueRequest) -> bytes:
         """Delete all messages of a queue, or those with the given ids (Q-7)."""
         check_queue_name(request.name, field="name")
-        positions = _parse_message_ids(request.ids)
+        positions = parse_message_ids(request.ids)
         if request.all == bool(positions):
             raise invalid("ids", "name the messages to delete in ids, or set all, but not both")
         await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
@@ -154,7 +154,7 @@ class MessageAdministration:
         With an idempotency key, a call and its retries together move at most the requested number of messages. The key
         is ignored if the request has neither ids nor a count.
         """
-        positions = _parse_message_ids(request.ids)
+        positions = parse_message_ids(request.ids)
         if positions and request.reason:
             raise invalid("reason", "ids and reason cannot be used together")
         has_key = bool(positions or request.count)
@@ -265,7 +265,8 @@ def _fit_to_response(found: Sequence[PeekedMessage], body_bytes_max: int) -> Seq
     return found
 
 
-def _parse_message_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
+def parse_message_ids(ids: Sequence[int]) -> tuple[PositionRange, ...]:
+    """Return the ids of a request as ranges, or raise CallError."""
     if len(ids) > _IDS_MAX:
         raise invalid("ids", "number of ids {} exceeds the limit of {}", len(ids), _IDS_MAX)
     return to_position_ranges(ids)

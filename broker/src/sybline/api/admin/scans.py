@@ -1,14 +1,20 @@
 """The methods of sybline.v1.Queues that take a filter, and the list of the largest groups."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.api.admin.messages import STATES, MessageAdministration, read_page_size, to_position_ranges
+from sybline.api.admin.messages import (
+    STATES,
+    MessageAdministration,
+    parse_message_ids,
+    read_page_size,
+    to_position_ranges,
+)
 from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
 from sybline.service.audit import ScanAudit
@@ -17,8 +23,17 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
-from sybline.service.message_filter import REASONS, CountedField, MessageFilter, check_header_name, find_counted_fields
+from sybline.service.message_filter import (
+    ERROR_TEXT,
+    ERROR_TYPE,
+    REASONS,
+    CountedField,
+    MessageFilter,
+    check_header_name,
+    find_counted_fields,
+)
 from sybline.service.scans import Match, Scan
+from sybline.service.searching import WORD_CHARACTERS_MAX, WORDS_MAX, LooseSearch
 from sybline.service.validation import check_known_fields, check_queue_name, invalid
 from sybline.state_machine.commands import Purge, RunNow
 from sybline.state_machine.permissions.actions import Action
@@ -29,7 +44,7 @@ from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 _STATES_BY_NUMBER: Final = {number: state for state, number in STATES.items()}
-_TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error")
+_TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error", "error_type")
 _WAITING_STATES: Final = (STATES[SCHEDULED], STATES[DELAYED])
 _ENCODED: Final = "encoded"
 _GROUPS_SHOWN: Final = 10
@@ -55,7 +70,7 @@ class ScanMethods:
 
     async def find_messages(self, call: Call, request: pb.FindMessagesRequest) -> bytes:
         """Return the next matching messages."""
-        wanted, page_size = _read_filter(request.filter), read_page_size(request.page_size)
+        wanted, page_size = _read_search(request), read_page_size(request.page_size)
         scan = await self._begin(call, request, request.name, request.cursor)
         if request.start and not request.cursor:
             scan.place = self._streams.seek(call, request.name, request.start)
@@ -77,11 +92,13 @@ class ScanMethods:
         wanted, fields = _read_filter(request.filter), find_counted_fields(request.by)
         scan = await self._begin(call, request, request.name, request.cursor)
         matched, tallies = 0, [_Tally(each.name) for each in fields]
+        if ERROR_TYPE in request.by:
+            fields.append(ERROR_TEXT)  # For the examples.
         with self._scanner.admit():
             async for matches in scan.slices(wanted, fields):
                 matched += len(matches)
                 for number, tally in enumerate(tallies):
-                    tally.add([each.values[number] for each in matches])
+                    tally.add(matches, number)
         response = pb.CountMessagesResponse(matched=matched, progress=_describe_progress(scan))
         for tally in tallies:
             await self._scanner.wait_for_turn()
@@ -135,6 +152,8 @@ class ScanMethods:
 
     async def run_matching(self, call: Call, request: pb.RunMatchingRequest) -> bytes:
         """End the delays of the next matching messages."""
+        if request.ids:
+            return await self._run_by_id(call, request)
         wanted = _read_run_filter(request)
         scan = await self._begin(call, request, request.name, request.cursor)
         await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
@@ -154,6 +173,16 @@ class ScanMethods:
                     break
         return pb.RunMatchingResponse(released=released, progress=_describe_progress(scan)).SerializeToString()
 
+    async def _run_by_id(self, call: Call, request: pb.RunMatchingRequest) -> bytes:
+        check_queue_name(request.name, field="name")
+        if request != pb.RunMatchingRequest(name=request.name, ids=request.ids):
+            raise invalid("ids", "ids names the messages, so the request may have no other field but name")
+        positions = parse_message_ids(request.ids)
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        reply = await self._gate.execute(call, RunNow(call.caller, request.name, positions))
+        assert isinstance(reply, Moved)
+        return pb.RunMatchingResponse(released=reply.count, progress={"complete": True}).SerializeToString()
+
     async def list_groups(self, call: Call, request: pb.ListGroupsRequest) -> bytes:
         """Return the largest groups."""
         if request.count > _GROUPS_SHOWN_MAX:
@@ -163,6 +192,16 @@ class ScanMethods:
             largest, total = await scan.largest_groups(request.count or _GROUPS_SHOWN)
         groups = [pb.Group(name=name, messages=messages) for name, messages in largest]
         return pb.ListGroupsResponse(groups=groups, total=total).SerializeToString()
+
+
+def _read_search(request: pb.FindMessagesRequest) -> MessageFilter:
+    wanted, words = _read_filter(request.filter), request.words
+    if len(words) > WORDS_MAX or not all(0 < len(each) <= WORD_CHARACTERS_MAX for each in words):
+        raise invalid("words", "a search takes up to {} words of 1 to {} characters", WORDS_MAX, WORD_CHARACTERS_MAX)
+    if request.loose and (wanted.job or wanted.group or wanted.error):
+        loose = LooseSearch(words, job=wanted.job, group=wanted.group, error=wanted.error)
+        return wanted._replace(job="", group="", error="", loose=loose)
+    return wanted._replace(loose=LooseSearch(words)) if words else wanted
 
 
 def _read_purge_filter(request: pb.PurgeMatchingRequest) -> MessageFilter:
@@ -216,12 +255,17 @@ class _Tally:
     def __init__(self, name: str) -> None:
         self._name = name
         self._counts: Counter[str] = Counter()
+        self._examples: dict[str, str] = {}
         self._bytes = self._cut = 0
 
-    def add(self, values: Iterable[str]) -> None:
-        for value, messages in Counter(values).items():
-            if value in self._counts or self._admit(len(value.encode())):
+    def add(self, matches: Sequence[Match], number: int) -> None:
+        """Count the value with this number. For the types of errors, a match's last value is the whole error."""
+        examples = {each.values[number]: each.values[-1] for each in matches[::-1]} if self._name == ERROR_TYPE else {}
+        for value, messages in Counter(each.values[number] for each in matches).items():
+            example = examples.get(value, "")
+            if value in self._counts or self._admit(len((value + example).encode())):
                 self._counts[value] += messages
+                self._examples.setdefault(value, example)
             else:
                 self._cut += messages
 
@@ -235,7 +279,7 @@ class _Tally:
     def write(self, tally: pb.Tally) -> None:
         tally.by, tally.cut = self._name, self._cut
         for value, messages in self._counts.most_common():
-            tally.values.add(value=value, messages=messages)
+            tally.values.add(value=value, messages=messages, example=self._examples[value] or None)
 
 
 def _describe_progress(scan: Scan) -> pb.ScanProgress:
@@ -276,6 +320,7 @@ def _read_filter(given: pb.MessageFilter, *, instead: str = "") -> MessageFilter
         given.job_id,
         read_session_id(given.session, field="filter.session") if given.session else b"",
         given.error,
+        given.error_type,
     )
     if instead and wanted == MessageFilter():
         raise invalid("filter", "the filter has no condition; {} acts on all messages", TrustedText(instead))

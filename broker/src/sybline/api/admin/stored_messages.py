@@ -4,6 +4,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.service.header_sets import read_header_set
+from sybline.service.job_calls import describe_call
 from sybline.service.jobs import MessageContent
 from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.v1 import queues_pb2 as pb
@@ -31,4 +32,5 @@ def describe_content(
         job=content.job(),
         job_id=content.job_id(),
         error=content.error(),
+        call=describe_call(content) or None,
     )

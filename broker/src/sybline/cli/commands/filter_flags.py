@@ -4,7 +4,7 @@ import argparse
 from shlex import quote
 from typing import Any, Final
 
-from sybline.cli.arguments import choice_kwargs, require_utf8
+from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
@@ -25,6 +25,7 @@ _TEXTS: Final = {
     "group": ("NAME", "the message is in this group"),
     "contains": ("TEXT", "the body, a header or the error contains this text"),
     "error": ("TEXT", "its error contains this text"),
+    "error_type": ("TYPE", "its error has this type, as `count --by error` shows it"),
     "reason": ("REASON", "it was dead-lettered for this reason: delivery_limit, discarded, expired or overflow"),
     "session": ("ID", "this session holds it unacked; see `sybline sessions list`"),
 }
@@ -71,6 +72,12 @@ def read_filter(arguments: argparse.Namespace) -> pb.MessageFilter:
     """Return the filter that the flags describe."""
     texts = {name: getattr(arguments, name) for name in _TEXTS}
     return pb.MessageFilter(headers=dict(arguments.header), states=[_STATES[each] for each in arguments.state], **texts)
+
+
+def check_ids_stand_alone(arguments: argparse.Namespace) -> None:
+    """Raise UsageError if --id is combined with another way to select messages."""
+    if arguments.id and (arguments.count or list_conditions(read_filter(arguments))):
+        raise UsageError("--id names the messages, so --count and a filter cannot be used with it")
 
 
 def list_conditions(wanted: pb.MessageFilter) -> set[str]:

@@ -5,7 +5,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.cli.arguments import UsageError, print_diagnostics
-from sybline.cli.commands.filter_flags import list_conditions, read_filter
+from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.queue_messages import get_queue
 from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, scan
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
@@ -40,8 +40,7 @@ def _count_deletable(counts: pb.QueueCounts, arguments: Namespace) -> int:
 
 def _read_purge_filter(arguments: Namespace) -> pb.MessageFilter | None:
     wanted = read_filter(arguments)
-    if arguments.id and (arguments.count or list_conditions(wanted)):
-        raise UsageError("--id names the messages, so --count and a filter cannot be used with it")
+    check_ids_stand_alone(arguments)
     if (wanted.session or pb.MESSAGE_STATE_LEASED in wanted.states) and not arguments.leased:
         raise UsageError("the filter selects unacked messages; add --unacked to delete them")
     return wanted if list_conditions(wanted) else None

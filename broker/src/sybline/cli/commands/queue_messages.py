@@ -13,15 +13,17 @@ from typing import Final
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
-from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, scan
-from sybline.cli.member_client import MemberClient, MemberTooOld
-from sybline.cli.output import CommandResult, format_table
+from sybline.cli.commands.scans import Counted, Counts, count_matches, note_others, read_limit, report_progress, scan
+from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
+from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 _REDRIVE_BATCH: Final = 5_000  # A member moves this many in less than a second.
+_ERROR_TYPE: Final = "error_type"
+_EXAMPLE_CHARACTERS: Final = 100
 _REDRIVABLE: Final = (pb.MESSAGE_STATE_READY, pb.MESSAGE_STATE_BLOCKED)
 
 
@@ -84,23 +86,43 @@ async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFi
 # --- count ---
 async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Count the matching messages, and show the most frequent values of each field in --by."""
-    counts = await count_matches(client, arguments, arguments.name, read_filter(arguments), arguments.by)
+    counts = await _count_by(client, arguments)
     lines, tallies = [], []
     for name, values in counts.values.items():
         top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[: arguments.top]
         others, cut = values.total() - sum(messages for _, messages in top), counts.cut[name]
-        shown = [{"value": value, "messages": messages} for value, messages in top]
+        examples = counts.examples if name == _ERROR_TYPE else {}
+        shown = [
+            {"value": value, "messages": messages} | ({"example": examples[value]} if value in examples else {})
+            for value, messages in top
+        ]
         tallies.append({"by": name, "values": shown, "others": others, "cut": cut})
         if not counts.matched:
             continue
-        rows = [(f"{messages:,}", value or "(none)") for value, messages in top]
+        rows = [(f"{messages:,}", value or "(none)", examples.get(value, "")) for value, messages in top]
         if others:
-            rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see --top)"))
+            rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see --top)", ""))
         if cut:
-            rows.append((f"{cut:,}", "(cut: too many or too long values, so the counts above are lower bounds)"))
-        lines += [*format_table([("MESSAGES", name if ":" in name else name.upper()), *rows]), ""]
+            rows.append((f"{cut:,}", "(cut: too many or too long values, so the counts above are lower bounds)", ""))
+        heads = ("MESSAGES", name if ":" in name else name.upper().replace("_", " "), "EXAMPLE")
+        cells = [(*row[:2], format_body_preview(row[2].encode(), _EXAMPLE_CHARACTERS)) for row in (heads, *rows)]
+        lines += [*format_table([row if examples else row[:2] for row in cells]), ""]
     lines.append(format_count(counts.matched, "message"))
     return CommandResult({"matched": counts.matched, "tallies": tallies}, "\n".join(lines))
+
+
+async def _count_by(client: MemberClient, arguments: Namespace) -> Counts:
+    """A table groups errors by type, unless the filter names one. JSON keeps the whole texts, which scripts read."""
+    wanted = read_filter(arguments)
+    if "error" in arguments.by and arguments.output != "json" and not wanted.error_type:
+        by = [_ERROR_TYPE if each == "error" else each for each in arguments.by]
+        try:
+            return await count_matches(client, arguments, arguments.name, wanted, by)
+        except CallFailed as error:
+            if "cannot count by" not in str(error) or _ERROR_TYPE in str(error).partition(";")[2]:
+                raise
+        print_diagnostics(["this member is before 0.8.0, and cannot group errors by type"], kind="note: ")
+    return await count_matches(client, arguments, arguments.name, wanted, arguments.by)
 
 
 # --- redrive ---

@@ -220,7 +220,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "GROUP": message.group,
         "STATE": STATE_LABELS[message.state],
         "AGE": format_duration(message.age_ms),
-        "FAILED": str(letter.failures or message.failures),
+        "FAILED": str((letter.failures + (letter.reason == "discarded")) or message.failures),  # A reject is one too.
         "REASON": _describe_dead_letter_reasons(message),
         "ERROR": format_body_preview(message.error.encode(), _BODY_CHARACTERS),
         "DUE": _time_until(message.ready_at_ms, now_ms),
@@ -228,7 +228,8 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "PRIORITY": _format_nonzero(message.priority),
         "EXCHANGE": destination.exchange,
         "KEY": destination.routing_key if has_own_key else "",
-        "BODY": format_body_preview(message.body, _BODY_CHARACTERS) or "(empty)",
+        "CALL": format_body_preview(message.call.encode(), _BODY_CHARACTERS),
+        "BODY": "" if message.call else format_body_preview(message.body, _BODY_CHARACTERS) or "(empty)",
     }
 
 

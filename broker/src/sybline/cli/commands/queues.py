@@ -320,7 +320,9 @@ QUEUES.command(
     "count",
     "count messages, in total or by group, job, header, state or reason",
     _NAME,
-    repeatable("--by", metavar="FIELD", help="group, job, state, reason, source, error or header:NAME; repeatable"),
+    repeatable(
+        "--by", metavar="FIELD", help="group, job, state, reason, source, error, error_type or header:NAME; repeatable"
+    ),
     argument("--top", type=integer_parser(1), default=20, help="number of values to show (default: %(default)s)"),
     add_filter_flags,
     examples=_SCAN_HELP,
@@ -355,6 +357,7 @@ QUEUES.command(
     "run-now",
     "end the delay or the retry backoff of the messages that match a filter",
     _NAME,
+    _IDS,
     argument("--count", type=integer_parser(1), default=0, help="maximum number of messages"),
     add_filter_flags,
     _add_count_default,

@@ -89,6 +89,7 @@ class Counts:
         self.matched = 0
         self.values = {name: Counter[str]() for name in by}
         self.cut = Counter[str]()
+        self.examples: dict[str, str] = {}  # By the type of an error.
         self.first_cursor = ""
 
     def add(self, response: pb.CountMessagesResponse) -> None:
@@ -98,6 +99,7 @@ class Counts:
         for tally in response.tallies:
             self.values[tally.by].update({each.value: each.messages for each in tally.values})
             self.cut[tally.by] += tally.cut
+            self.examples = {each.value: each.example for each in tally.values if each.example} | self.examples
 
 
 async def count_matches(

@@ -2,7 +2,7 @@
 
 from argparse import Namespace
 
-from sybline.cli.commands.filter_flags import list_conditions, read_filter
+from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.scans import Counted, count_matches, read_limit, scan
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
@@ -28,6 +28,9 @@ async def free_key(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | None:
     """Return how many delays would end. The command then covers only the messages that were there for this count."""
+    check_ids_stand_alone(arguments)
+    if arguments.id:
+        return f"Messages to run: {', '.join(map(str, arguments.id))}. "
     wanted = read_filter(arguments)
     wanted.states[:] = list(wanted.states) or [pb.MESSAGE_STATE_SCHEDULED, pb.MESSAGE_STATE_DELAYED]
     counts = await count_matches(client, arguments, arguments.name, wanted, [])
@@ -38,10 +41,13 @@ async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | N
 
 async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
     """End the delay or the backoff of the matching messages."""
+    check_ids_stand_alone(arguments)
     wanted, (most, cursor), released = read_filter(arguments), read_limit(arguments), 0
     request = pb.RunMatchingRequest(
         name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor, count=most
     )
+    if arguments.id:
+        request = pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)
 
     def take(response: pb.RunMatchingResponse) -> bool:
         nonlocal released

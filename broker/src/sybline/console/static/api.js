@@ -185,5 +185,8 @@ export async function loadVerdicts(questions) {
 /** Return a member's verdict on (action, name, target), or else whether it allows the action on some name. */
 export const can = (...question) => verdicts.get(JSON.stringify(question)) ?? !user.denied.includes(question[0]);
 
+/** As `can`, for a listed queue. The permissions in other virtual hosts are not known, so there the members decide. */
+export const mayTry = (action, { name, vhost }) => vhost !== namedVhost() || can(action, name);
+
 /** Return whether the user may do one of the actions, to anything. */
 export const canAny = (actions) => actions.some((action) => can(action));

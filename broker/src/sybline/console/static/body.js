@@ -45,11 +45,11 @@ function pretty(text) {
 }
 
 /** Return all bytes of a body, which come in chunks of up to 2 MiB. */
-async function loadBody(queue, { id, size }) {
+async function loadBody({ name, vhost }, { id, size }) {
   const bytes = new Uint8Array(size);
   // Members of release 0.2.0 ignore `id` and `body_offset`, so each response is checked.
   for (let offset = 0; offset < size; ) {
-    const { messages } = await call("Queues/PeekMessages", { name: queue, id, body_offset: offset, page_size: 1 });
+    const { messages } = await call("Queues/PeekMessages", { name, id, body_offset: offset, page_size: 1 }, vhost);
     const [found] = messages;
     if (found && (found.id !== id || found.body_offset !== offset))
       throw new Error("This member is too old to return the whole body. Upgrade it.");
@@ -80,7 +80,10 @@ function download(bytes, name) {
   setTimeout(() => URL.revokeObjectURL(href), KEEP_DOWNLOAD_MS);
 }
 
-/** Return the elements for the body of a peeked message: its `text`, a `note` on what is missing, and `buttons`. */
+/**
+ * Return the elements for the body of a peeked message: its `text`, a `note` on what is missing, and `buttons`.
+ * `queue` is {name, vhost}.
+ */
 export function bodyView(queue, message) {
   let bytes = fromBase64(message.body);
   const text = h("pre", { tabindex: "0" }),

@@ -1,10 +1,10 @@
-// What a queue holds: its largest groups, job names and errors. Each links to its messages.
+// What a queue holds: its largest groups, job names and types of errors. Each links to its messages.
 import { can } from "./api.js";
 import { button, count, h, messages, put, setText, table } from "./dom.js";
-import { callWhenFree, Counts, pathOfSearch, scan, term } from "./scan.js";
+import { callWhenFree, Counts, lacksField, pathOfSearch, scan, term } from "./scan.js";
 
 const SHOWN = 10;
-const TITLES = { group: "Group", job: "Job", error: "Error" };
+const TITLES = { group: "Group", job: "Job", error_type: "Error", error: "Error" };
 
 /**
  * Return the section, and `begin(queue)`, which loads it for a queue as GetQueue returns it.
@@ -26,7 +26,8 @@ export function breakdown(name, search, actionsOf) {
   const hasActions = (by) => by === "group" && isIndexed && can("CreateQueue", name);
 
   function drawRow(by, value, total) {
-    const q = term(by, value);
+    const q = term(by.replace("_", "-"), value),
+      example = by === "error_type" && counts.examples.get(value);
     function onclick(event) {
       if (event.metaKey || event.ctrlKey || event.shiftKey) return;
       event.preventDefault();
@@ -35,7 +36,11 @@ export function breakdown(name, search, actionsOf) {
     }
     return h(
       "tr",
-      h("td.name", h("a", { href: pathOfSearch(name, q), title: value, onclick }, value)),
+      h(
+        "td.name",
+        h("a", { href: pathOfSearch(name, q), title: value, onclick }, value),
+        example && example !== value && h("small.example", { title: example }, example),
+      ),
       h("td.n", count(total)),
       hasActions(by) && h("td", actionsOf(value)),
     );
@@ -76,7 +81,12 @@ export function breakdown(name, search, actionsOf) {
       return isWhole && section.isConnected;
     }
     rest.disabled = true;
-    await scan("CountMessages", own, take).catch(fail);
+    function countWholeErrors(error) {
+      if (!lacksField(error) || own.cursor) throw error;
+      own.by = own.by.map((by) => (by === "error_type" ? "error" : by));
+      return scan("CountMessages", own, take);
+    }
+    await scan("CountMessages", own, take).catch(countWholeErrors).catch(fail);
     rest.disabled = false;
   }
 
@@ -84,7 +94,7 @@ export function breakdown(name, search, actionsOf) {
     if (!can("PeekQueue", name)) return;
     // Other queues know the sizes of their groups without a scan.
     isIndexed = !queue.stream && !queue.dead_letters_of && queue.routing_keys.length > 0;
-    request = { name, by: ["job", "error", ...(isIndexed ? [] : ["group"])] };
+    request = { name, by: ["job", "error_type", ...(isIndexed ? [] : ["group"])] };
     counts = new Counts();
     rest.hidden = true;
     if (isIndexed) listGroups().catch(fail);

@@ -1,6 +1,6 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
 import { namedVhost, pathOf } from "./address.js";
-import { can, fetchListing, loadVerdicts, vhostOf } from "./api.js";
+import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
 import { age, button, count, h, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { countRedrivable, explain, redriveDialog } from "./redrive.js";
@@ -19,8 +19,6 @@ const SOURCES_SHOWN = 3;
 const RETRY_MS = 30_000; // After a count has failed.
 const REST_FACTOR = 20; // A queue that keeps changing is counted again after this many times the duration of its count.
 
-/** The permissions in other virtual hosts are not known here, so there the members decide. */
-const mayTry = (action, { name, vhost }) => vhost !== namedVhost() || can(action, name);
 const keyOf = ({ name, vhost }) => pathOf(name, vhost);
 
 function describeSources({ origin }, counts) {

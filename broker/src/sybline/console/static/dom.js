@@ -96,6 +96,8 @@ export function age(seconds) {
 const ICONS = {
   overview: "M4 13h6V4H4zM14 20h6V4h-6zM4 20h6v-4H4z",
   queues: "M4 6h16M4 12h16M4 18h10",
+  jobs: "M5 20v-7M12 20V4M19 20V9",
+  search: "M11 4a7 7 0 1 0 0 14 7 7 0 0 0 0-14zM16 16l5 5",
   exchanges: "M3 12h17M9 12l5-7h6M9 12l5 7h6",
   "dead-letters": "M9 14l-4-4 4-4M5 10h9a5 5 0 0 1 0 10h-3",
   members: "M4 5h16v5H4zM4 14h16v5H4zM8 7.5h.01M8 16.5h.01",

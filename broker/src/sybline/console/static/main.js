@@ -1,6 +1,7 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, link, namedObject, namedPage, namedVhost, pathIn } from "./address.js";
 import {
+  can,
   canAny,
   clusterName,
   forget,
@@ -12,12 +13,14 @@ import {
   noteUse,
   renew,
   send,
+  showsAll,
 } from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { exchangePage } from "./exchange.js";
 import { exchangesPage } from "./exchanges.js";
+import { jobsPage } from "./jobs.js";
 import { finishSignOn, loginPage } from "./login.js";
 import { membersPage } from "./members.js";
 import { overviewPage } from "./overview.js";
@@ -25,6 +28,8 @@ import { policiesPage } from "./policies.js";
 import { queuePage } from "./queue.js";
 import { queuesPage } from "./queues.js";
 import { schedulesPage } from "./schedules.js";
+import { searchPage } from "./search.js";
+import { searchBox } from "./search_box.js";
 import { sessionsPage } from "./sessions.js";
 import { usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
@@ -33,6 +38,7 @@ const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
+  ["jobs", "Jobs", jobsPage, ["PeekQueue"]],
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
   ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
@@ -43,7 +49,8 @@ const PAGES = [
   ["users", "Users", usersPage, ["ListAccounts"]],
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
-const LISTS = ["exchanges", "policies", "dead-letters", "schedules"];
+const SEARCH = ["search", "Search", searchPage]; // The box above every page leads there.
+const LISTS = ["jobs", "exchanges", "policies", "dead-letters", "schedules"];
 // What the page of a queue or an exchange asks about its name.
 const ASKED = "PeekQueue PurgeQueue RedriveQueue CreateQueue DeleteQueue AddRoutingKey DeleteRoutingKey".split(" ");
 const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };
@@ -84,7 +91,7 @@ const mayBeOpenElsewhere = (path) => LISTS.includes(path) && !namedVhost() && kn
 const usable = () => PAGES.filter(([path, , , needed]) => !needed || canAny(needed) || mayBeOpenElsewhere(path));
 
 /** Return the entry of PAGES that the address bar names, or else the first. */
-const findPage = () => usable().find(([path]) => path === namedPage()) ?? PAGES[0];
+const findPage = () => [...usable(), SEARCH].find(([path]) => path === namedPage()) ?? PAGES[0];
 
 function drawNavigation(user) {
   const [current] = findPage();
@@ -108,8 +115,8 @@ function drawNavigation(user) {
     drawFoot(user),
   );
   const entry = nav.querySelector(`[data-page="${current}"]`);
-  entry.setAttribute("aria-current", "page");
-  entry.scrollIntoView({ block: "nearest", inline: "center" }); // On a phone, not all fit.
+  entry?.setAttribute("aria-current", "page");
+  entry?.scrollIntoView({ block: "nearest", inline: "center" }); // On a phone, not all fit.
   put(cluster, h("p.cluster", clusterName()), vhostSelector()); // On a phone, the navigation has no room for it.
 }
 
@@ -145,7 +152,7 @@ async function show() {
     return show();
   }
   drawNavigation(user);
-  main.replaceChildren();
+  put(main, hasVhost() && (can("PeekQueue") || showsAll()) && searchBox());
   const [path, title, page] = findPage();
   const name = path in PAGES_OF_ONE && namedObject();
   setTitle(name || title, namedVhost());
@@ -170,7 +177,7 @@ document.addEventListener("click", (event) => {
 });
 document.addEventListener("keydown", (event) => {
   if (!isCommand(event)) return;
-  const filter = main.querySelector("[type=search]");
+  const filter = main.querySelector("[type=search]") ?? main.querySelector("[role=combobox]");
   if (event.key === "/" && filter) {
     event.preventDefault();
     filter.focus();

@@ -7,7 +7,7 @@ import { filterFlags, scan, withTotal } from "./scan.js";
 
 const STEP = 1000;
 
-const REASONS = {
+export const REASONS = {
   delivery_limit: "reached max attempts",
   discarded: "rejected by a consumer",
   expired: "expired",

@@ -5,45 +5,98 @@ import { messages } from "./dom.js";
 
 const RETRIES_MAX = 20; // For a member that runs its maximum of scans.
 const RETRY_MS = 500;
-const FIELDS = { job: "job", id: "job_id", group: "group", error: "error", reason: "reason", session: "session" };
+const FIELDS = {
+  job: "job",
+  id: "job_id",
+  group: "group",
+  error: "error",
+  "error-type": "error_type",
+  reason: "reason",
+  session: "session",
+};
+const SYNONYMS = { task: "job", actor: "job", tenant: "group" };
 const STATE_NAMES = { unacked: "leased", parked: "waiting" }; // The API has other names for these than the manual.
-const STATES = ["ready", "unacked", "delayed", "scheduled", "blocked", "parked", "retained"];
+export const STATES = ["ready", "unacked", "delayed", "scheduled", "blocked", "parked", "retained"];
+export const PHASES = { waiting: ["ready", "blocked", "scheduled", "delayed"], running: ["unacked"], failed: [] };
+export const KEYS = [...Object.keys(FIELDS), "state", "header", "queue"];
+const KEY = [...KEYS, ...Object.keys(SYNONYMS)].join("|");
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
-const TERM = new RegExp(String.raw`(?:^|\s)(${Object.keys(FIELDS).join("|")}|state|header):(${QUOTED}|\S+)`, "g");
-
-export const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE reason:REASON header:NAME=VALUE";
+// A quoted text comes first, so that no key is found inside it.
+const TERM = new RegExp(String.raw`(?:^|\s)(?:${QUOTED}|(${KEY}):(?:\s+(?!\s|(?:${KEY}):))?(${QUOTED}|\S*))`, "g");
+const WORD = new RegExp(String.raw`${QUOTED}(?!\S)|\S+`, "g");
 
 const toState = (label) => `MESSAGE_STATE_${(STATE_NAMES[label] ?? label).toUpperCase()}`;
 
 /** Return a state of the API as the manual calls it. */
 export const labelOf = (state) => STATES.find((label) => toState(label) === state);
 
+/** Return a value as the search box takes it. */
+export const quote = (value) => (/^[^\s"\\\p{C}]+$/u.test(value) ? value : JSON.stringify(value));
+
 /** Return one condition for the search box: term("group", "acme"). */
-export const term = (key, value) => `${key}:${/^[^\s"\\\p{C}]+$/u.test(value) ? value : JSON.stringify(value)}`;
+export const term = (key, value) => `${key}:${quote(value)}`;
 
 /** Return the address of a queue's page that searches its messages. */
 export const pathOfSearch = (name, q, vhost) => link("queues", { name, q, vhost });
 
-const unquote = (text) => (new RegExp(`^${QUOTED}$`).test(text) ? JSON.parse(text) : text);
+/** Return the address of a search of all queues. */
+export const pathOfWideSearch = (q, vhost) => link("search", { q, vhost });
 
-/** Return the MessageFilter that a search means, or null if it has no condition. Other words are searched as text. */
-export function parseFilter(search) {
+function unquote(text) {
+  try {
+    return new RegExp(`^${QUOTED}$`).test(text) ? JSON.parse(text) : text;
+  } catch {
+    throw new Error(`${text} has an unknown escape. Write a backslash twice.`);
+  }
+}
+
+/** Return the key that a written one stands for. */
+export const keyOf = (written) => (Object.hasOwn(SYNONYMS, written) ? SYNONYMS[written] : written);
+
+/** Return the parts of a search: its `terms` as [key, value], and the other `text`, also as `words`. */
+export function splitSearch(search) {
+  const terms = [];
+  function take(whole, key, value) {
+    if (!key) return whole;
+    if (!unquote(value)) throw new Error(`${key}: needs a value.`);
+    terms.push([keyOf(key), unquote(value)]);
+    return "";
+  }
+  const text = search.replaceAll(TERM, take).trim();
+  return { terms, text: unquote(text), words: (text.match(WORD) ?? []).map(unquote).filter(Boolean) };
+}
+
+function toStates(value) {
+  if (STATES.includes(value)) return [toState(value)];
+  if (Object.hasOwn(PHASES, value)) return PHASES[value].map(toState);
+  throw new Error(`There is no state ${value}. The states are ${[...Object.keys(PHASES), ...STATES].join(", ")}.`);
+}
+
+/** Return whether a term chooses among queues, and so is no part of a MessageFilter. */
+export const choosesQueues = ([key, value]) => key === "queue" || (key === "state" && value === "failed");
+
+/** Return the MessageFilter for these terms. */
+export function toFilter(terms) {
   const filter = {};
   function set(object, key, value) {
     if (Object.hasOwn(object, key)) throw new Error(`The search has two conditions on ${key}.`);
     Object.defineProperty(object, key, { value, enumerable: true }); // A header may be called __proto__.
   }
-  for (const [, key, written] of search.matchAll(TERM)) {
-    const value = unquote(written),
-      at = value.indexOf("=");
+  for (const [key, value] of terms) {
+    const at = value.indexOf("=");
+    if (choosesQueues([key, value])) throw new Error(`${term(key, value)} works only in the search at the top.`);
     if (key in FIELDS) set(filter, FIELDS[key], value);
-    else if (key === "state" && STATES.includes(value)) (filter.states ??= []).push(toState(value));
-    else if (key === "state") throw new Error(`There is no state ${value}. The states are ${STATES.join(", ")}.`);
+    else if (key === "state") (filter.states ??= []).push(...toStates(value));
     else if (at > 0 && at < value.length - 1) set((filter.headers ??= {}), value.slice(0, at), value.slice(at + 1));
     else throw new Error("Write a header as header:NAME=VALUE.");
   }
-  const text = search.replaceAll(TERM, "").trim();
-  if (text) filter.contains = unquote(text);
+  return filter;
+}
+
+/** Return the MessageFilter that an exact search means, or null if it has no condition. Other words are one text. */
+export function parseFilter(search) {
+  const { terms, text } = splitSearch(search),
+    filter = { ...toFilter(terms), ...(text && { contains: text }) };
   return Object.keys(filter).length ? filter : null;
 }
 
@@ -79,11 +132,15 @@ export async function scan(method, request, take, vhost) {
   }
 }
 
+/** Return whether a member before release 0.8.0 has rejected a part of a search or a count. */
+export const lacksField = (error) => /does not know field|cannot count by/.test(error.message);
+
 /** The sum of the responses to a count. */
 export class Counts {
   matched = 0;
   scanned = 0;
   isCut = false;
+  examples = new Map(); // By the type of an error.
   #values = new Map();
 
   add({ matched, tallies, progress }) {
@@ -93,6 +150,8 @@ export class Counts {
     for (const { by, values, cut } of tallies) {
       const sums = this.#values.get(by) ?? this.#values.set(by, new Map()).get(by);
       values.forEach((each) => sums.set(each.value, (sums.get(each.value) ?? 0) + Number(each.messages)));
+      for (const { value, example } of values)
+        if (example && !this.examples.has(value)) this.examples.set(value, example);
       this.isCut ||= cut !== "0";
     }
   }

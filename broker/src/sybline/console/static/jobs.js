@@ -1,0 +1,174 @@
+// The jobs page: the last hour of each job name, worst first, with links to its messages.
+import { call, listInVhosts, vhostOf } from "./api.js";
+import { count, h, put, s, setText, table } from "./dom.js";
+import { watch } from "./live.js";
+import { pathOfSearch, pathOfWideSearch, term } from "./scan.js";
+
+const SHOWN_MAX = 200;
+const JOB_WEIGHT = 20; // With its minutes, a job costs a poll as much as this many rows of another list.
+const MINUTE_MS = 60_000;
+const RECENT_MS = 5 * MINUTE_MS;
+const SLOWER = { runs: 5, factor: 2, ms: 100 }; // The latest runs must exceed the usual time by both.
+const [MINUTES, STEP, HEIGHT] = [61, 3, 32]; // Of a chart.
+const COLUMNS = {
+  Job: "",
+  Done: "n wide",
+  Retried: "n wide",
+  Failed: "n",
+  "Wait p95": "n wide",
+  "Run p95": "n",
+  "Last hour": "hour",
+};
+const TURN_ON = "No queue counts its jobs. Use Celery's setup, or: sybline queues update QUEUE --job-figures always";
+
+function duration(ms) {
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  if (ms < MINUTE_MS) return `${(ms / 1000).toFixed(1)} s`;
+  return ms < 120 * MINUTE_MS ? `${(ms / MINUTE_MS).toFixed(1)} min` : `${(ms / 60 / MINUTE_MS).toFixed(1)} h`;
+}
+
+const readMinute = (nowMs, { at_ms: atMs, done, retried, failed, mean_run_ms: runMs }) => ({
+  agoMs: nowMs - atMs,
+  runs: Number(done) + Number(retried) + Number(failed),
+  failed: Number(failed),
+  runMs: Number(runMs),
+});
+
+/** Compare the mean time of the latest runs with the median of the minutes before. Return "" unless far longer. */
+function describeSlowdown(minutes) {
+  const earlier = minutes.filter(({ runs }) => runs);
+  if (!(earlier.at(-1)?.agoMs < RECENT_MS)) return "";
+  let [runs, sumMs] = [0, 0];
+  while (runs < SLOWER.runs && earlier.length > 1) {
+    const last = earlier.pop();
+    [runs, sumMs] = [runs + last.runs, sumMs + last.runs * last.runMs];
+  }
+  const usualMs = earlier.map(({ runMs }) => runMs).sort((one, other) => one - other)[(earlier.length - 1) >> 1],
+    nowMs = sumMs / runs;
+  const isSlower = nowMs >= usualMs * SLOWER.factor && nowMs >= usualMs + SLOWER.ms;
+  return isSlower ? `slower: ${duration(usualMs)} → ${duration(nowMs)}` : "";
+}
+
+/** Return a job of ListJobFigures with its `minutes` as numbers, and what is wrong with it now. */
+function judge(job, { now_ms: nowMs, vhost }) {
+  const minutes = job.minutes.map((each) => readMinute(nowMs, each)),
+    failing = minutes.reduce((sum, { agoMs, failed }) => sum + (agoMs < RECENT_MS ? failed : 0), 0);
+  return { ...job, vhost, minutes, failing, slower: describeSlowdown(minutes) };
+}
+
+/** Draw the runs of each minute as bars, with the failed part marked, and their mean time as a line. */
+function drawHour(minutes) {
+  const [runsMax, msMax] = ["runs", "runMs"].map((key) => Math.max(1, ...minutes.map((each) => each[key])));
+  const x = ({ agoMs }) => (MINUTES - 1 - Math.floor(agoMs / MINUTE_MS)) * STEP;
+  function bars(key) {
+    const bar = (each) =>
+      `M${x(each)},${HEIGHT}v-${Math.max(2, (each[key] / runsMax) * HEIGHT)}h${STEP - 1}V${HEIGHT}Z`;
+    return s(`path.${key}`, { d: minutes.map((each) => (each[key] ? bar(each) : "")).join("") });
+  }
+  const points = minutes.map((each) => `${x(each)},${HEIGHT - 1 - (each.runMs / msMax) * (HEIGHT - 2)}h${STEP - 1}`);
+  const label = `At most ${count(runsMax)} runs in a minute, and a mean run time of up to ${duration(msMax)}`;
+  return s(
+    "svg",
+    { viewBox: `0 0 ${MINUTES * STEP} ${HEIGHT}`, preserveAspectRatio: "none", role: "img" },
+    s("title", label),
+    bars("runs"),
+    bars("failed"),
+    points.length > 0 && s("path.time", { d: `M${points.join("L")}` }),
+  );
+}
+
+const withBreaks = (name) =>
+  name
+    .split(/(?<=[._:])/)
+    .map((part) => [part, h("wbr")])
+    .flat();
+
+const drawTimes = (cell, times) =>
+  h(cell, times ? [duration(Number(times.p95_ms)), h("small", `p50 ${duration(Number(times.p50_ms))}`)] : "–");
+
+function drawRow(each) {
+  const { job, queue, vhost, failing, slower } = each,
+    search = (state) => `${job ? `${term("job", job)} ` : ""}state:${state}`,
+    place = [queue, vhostOf(each)].filter(Boolean).join(" in ");
+  const links = [
+    h("a", { href: pathOfSearch(queue, search("waiting"), vhost) }, "Waiting"),
+    h("a", { href: pathOfSearch(queue, search("running"), vhost) }, "Running"),
+    h("a", { href: pathOfWideSearch(search("failed"), vhost) }, "Failed"), // Any queue may hold its dead letters.
+  ];
+  return h(
+    "tr",
+    h(
+      "td.text",
+      h("b", job ? withBreaks(job) : each.others ? "(others)" : "(no name)"),
+      h("small.in", place),
+      failing > 0 && h("span.warn", `failing: ${count(failing)} in 5 min`),
+      slower !== "" && h("span.warn", slower),
+      h("div.links", links),
+    ),
+    h("td.n.wide", count(each.done), Number(each.unknown) > 0 && h("small", `${count(each.unknown)} unknown`)),
+    h("td.n.wide", count(each.retried)),
+    h("td.n", Number(each.failed) ? h("span.warn", count(each.failed)) : "0"),
+    drawTimes("td.n.wide", each.wait),
+    drawTimes("td.n", each.run),
+    h("td.hour", drawHour(each.minutes)),
+  );
+}
+
+const BADNESS = [
+  (job) => job.failing,
+  (job) => Number(job.slower !== ""),
+  (job) => job.failed,
+  (job) => job.retried,
+  (job) => job.run?.p95_ms ?? 0,
+];
+
+async function listJobs() {
+  const lists = await listInVhosts(async (vhost) => [
+    await call("Queues/ListJobFigures", { with_minutes: true }, vhost),
+  ]);
+  const jobs = lists.flatMap((list) => list.jobs.map((job) => judge(job, list)));
+  jobs.sort((one, other) => BADNESS.map((of) => of(other) - of(one)).find(Boolean) ?? 0);
+  return {
+    jobs,
+    gaps: [...new Set(lists.flatMap(({ gaps }) => gaps.map(({ text }) => text)))],
+    names: lists.reduce((sum, { total }) => sum + Number(total), 0),
+    isOn: lists.some(({ queues }) => queues.length),
+    total: jobs.length * JOB_WEIGHT,
+  };
+}
+
+function describeTotal(total, isOn) {
+  if (total > SHOWN_MAX) return `${SHOWN_MAX} of ${count(total)} are shown. sybline queues jobs QUEUE prints more.`;
+  return total ? "" : isOn ? "No job has run in the last hour." : TURN_ON;
+}
+
+export function jobsPage(main) {
+  const rows = h("tbody"),
+    missing = h("ul.card.troubles", { "aria-label": "What the figures lack" }),
+    note = h("p.none");
+  const keys = Object.entries({ runs: "runs a minute", failed: "failed", time: "mean run time" });
+  main.append(
+    h(
+      "header.head.jobs",
+      h("h1", "Jobs"),
+      h(
+        "div.legend",
+        keys.map(([kind, name]) => h(`span.key.${kind}`, h("i"), name)),
+      ),
+    ),
+    missing,
+    h("section.card.table.dense.jobs", table(COLUMNS, rows), note),
+  );
+  return watch(
+    listJobs,
+    ({ jobs, gaps, names, isOn }) => {
+      put(rows, jobs.slice(0, SHOWN_MAX).map(drawRow));
+      put(
+        missing,
+        gaps.map((text) => h("li", h("span.warn", "incomplete"), text)),
+      );
+      setText(note, describeTotal(names, isOn));
+    },
+    { still: rows },
+  );
+}

@@ -1,0 +1,229 @@
+// A table of one queue's messages, with the actions on one row and on the selected rows.
+import { call, mayTry } from "./api.js";
+import { bodyView, decode, fromBase64 } from "./body.js";
+import { ask, clusterCommand } from "./dialog.js";
+import { age, button, count, h, messages, pairs, put, setText, table } from "./dom.js";
+import { explain } from "./redrive.js";
+import { labelOf } from "./scan.js";
+
+export const BODY_BYTES = 20000;
+let rowsMade = 0;
+const ACTIONS = [
+  {
+    title: "Redrive",
+    ofSelected: "Redrive selected",
+    permission: "RedriveQueue",
+    applies: (message) => message.dead_letter && ["ready", "blocked"].includes(stateOf(message)),
+    text: "Each returns to its source queue as a new message.",
+    line: "queues redrive",
+    method: "Queues/RedriveMessages",
+    result: ["moved", "moved", "gone, or the target queue is full"],
+  },
+  {
+    title: "Run now",
+    ofSelected: "Run selected now",
+    permission: "PurgeQueue",
+    applies: (message) => ["scheduled", "delayed"].includes(stateOf(message)),
+    text: "The delay ends. Pauses and rate limits still apply.",
+    line: "queues run-now",
+    method: "Queues/RunMatching",
+    result: ["released", "made ready", "gone, or no longer delayed"],
+  },
+  {
+    title: "Delete",
+    ofSelected: "Delete selected",
+    kind: "danger",
+    permission: "PurgeQueue",
+    applies: (message) => !["unacked", "retained"].includes(stateOf(message)),
+    text: "This cannot be undone.",
+    line: "queues purge",
+    method: "Queues/PurgeQueue",
+    result: ["purged", "deleted", "gone, or unacked"],
+  },
+];
+const COLUMNS = {
+  "": "",
+  "#": "n",
+  Job: "job",
+  Group: "group wide",
+  Message: "",
+  State: "wide",
+  Due: "wider",
+  Priority: "n wider",
+  Age: "n",
+  Failed: "n wide",
+};
+
+/** Return a Unix time in milliseconds as local time, and how far ahead it is; "" for 0. */
+function moment(ms) {
+  if (!Number(ms)) return "";
+  const aheadS = (Number(ms) - Date.now()) / 1000;
+  return new Date(Number(ms)).toLocaleString() + (aheadS >= 1 ? ` (in ${age(aheadS)})` : "");
+}
+
+const stateOf = ({ state }) => labelOf(state);
+
+const isRetained = (message) => stateOf(message) === "retained";
+
+/** Return which job a message is, and what steers its delivery. */
+const deliveryOf = (message) => [
+  ["Job", message.job],
+  ["Job id", message.job_id],
+  ["State", stateOf(message)],
+  ["Due", moment(message.ready_at_ms)],
+  ["Expires", moment(message.expires_at_ms)],
+  ["Priority", message.priority > 0 && String(message.priority)],
+  ["Group", message.group],
+  ["Exchange", message.destination?.exchange],
+  ["Routing key", message.destination?.routing_key],
+];
+
+const describeDeath = ({ queue, reason, count: times, at_ms: atMs }) =>
+  `${queue}: ${explain(reason)}, ${times > 1 ? `${times} times, last ` : ""}at ${moment(atMs)}`;
+
+/** Return a message's two rows: a summary, and the details that a click expands. */
+function messageRows(queue, message, number, box, actions) {
+  const bytes = fromBase64(message.body),
+    body = decode(bytes, bytes.length < message.size),
+    letter = message.dead_letter,
+    failedBefore = letter ? letter.failures + (letter.reason === "discarded") : 0; // A reject is a failure too.
+  const id = `message-${++rowsMade}`, // Several queues can hold the same message.
+    full = h("tr.full", { hidden: true, id });
+  const toggled = { type: "button", "aria-expanded": "false", "aria-controls": id, onclick: toggle };
+  const open = h("button.body", toggled, (message.call ?? body).replaceAll(/\r?\n/g, " ⏎ ") || "(empty)");
+
+  function toggle() {
+    if (!full.hasChildNodes()) put(full, h("td", { colspan: Object.keys(COLUMNS).length }, drawWhole()));
+    full.hidden = !full.hidden;
+    open.setAttribute("aria-expanded", String(!full.hidden));
+  }
+
+  function drawWhole() {
+    const { text, note, buttons } = bodyView(queue, message);
+    const headers = Object.entries({ ...message.headers?.texts, ...message.headers?.data }).sort();
+    return [
+      h("div.facts", h("span", "id ", h("code", message.id), note), h("span", actions(), buttons)),
+      h("dl.pairs", pairs(deliveryOf(message))),
+      message.error !== "" && h("p.error", message.error),
+      letter && h("p", `From ${letter.queue}: ${explain(letter.reason)}. Failed attempts: ${failedBefore}.`),
+      letter?.deaths.length > 0 &&
+        h(
+          "dl.pairs",
+          h(
+            "div",
+            h("dt", "Deaths"),
+            letter.deaths.map((death) => h("dd", describeDeath(death))),
+          ),
+        ),
+      headers.length > 0 && h("p", headers.map(([key, value]) => `${key}: ${value}`).join(" · ")),
+      ...text,
+    ];
+  }
+
+  const failures = failedBefore || message.failures;
+  const row = h(
+    "tr",
+    h("td.select", box),
+    h("td.n", isRetained(message) ? message.id : String(number)),
+    h("td.job", h("b", { title: message.job }, message.job), h("small", { title: message.job_id }, message.job_id)),
+    h("td.group.wide", { title: message.group }, message.group),
+    h("td.preview", open, message.error !== "" && h("small.warn", { title: message.error }, message.error)),
+    h("td.wide", stateOf(message)),
+    h("td.wider.due", moment(message.ready_at_ms) || "–"),
+    h("td.n.wider", message.priority ? String(message.priority) : "–"),
+    h("td.n", age(Number(message.age_ms) / 1000)),
+    h("td.n.wide", failures ? h("span.warn", String(failures)) : "0"),
+  );
+  return [row, full];
+}
+
+/** Open the dialog of an action on those of the chosen messages to which it applies. */
+function act({ title, kind, applies, text, line, method, result }, { name, vhost }, chosen, done) {
+  const ids = chosen.filter(applies).map(({ id }) => id),
+    others = chosen.length - ids.length;
+  ask({
+    title: `${title}: ${messages(ids.length)} of ${name}`,
+    text: text + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),
+    action: title,
+    danger: kind === "danger",
+    shown: () => clusterCommand(line, name, ...ids.map((id) => ["--id", id]), ["--vhost", vhost]),
+    async run() {
+      const [field, verb, cause] = result,
+        changed = Number((await call(method, { name, ids }, vhost))[field]),
+        rest = ids.length - changed;
+      return `${messages(changed)} ${verb}.${rest ? ` Not ${verb}: ${count(rest)} (${cause}).` : ""}`;
+    },
+    done,
+  });
+}
+
+/**
+ * Return the `elements` of the table for a queue {name, vhost}, `append(messages)`, `clear()`, and the `shown` ones.
+ * onChange: Is called after an action.
+ */
+export function messageList(queue, onChange) {
+  const allowed = ACTIONS.filter(({ permission }) => mayTry(permission, queue)),
+    shown = [],
+    boxes = new Map(); // By message.
+  const rows = h("tbody"),
+    list = table(COLUMNS, rows, "table.messages"),
+    all = h("input", { type: "checkbox", "aria-label": "Select all shown", hidden: true, onchange: selectAll }),
+    number = h("b");
+  const selected = () => shown.filter((message) => boxes.get(message)?.checked);
+  const buttons = allowed.map((each) =>
+      button(each.ofSelected, () => act(each, queue, selected(), onChange), each.kind),
+    ),
+    bar = h("div.selection", { hidden: true }, number, buttons);
+  list.querySelector("thead td").append(all);
+
+  function showSelection() {
+    const chosen = selected();
+    bar.hidden = !chosen.length;
+    setText(number, `${count(chosen.length)} selected`);
+    allowed.forEach(({ applies }, at) => (buttons[at].hidden = !chosen.some(applies)));
+    all.hidden = !boxes.size;
+    all.checked = boxes.size > 0 && chosen.length === boxes.size;
+    all.indeterminate = chosen.length > 0 && !all.checked;
+  }
+
+  function selectAll() {
+    boxes.forEach((box) => (box.checked = all.checked));
+    showSelection();
+  }
+
+  function drawRows(message) {
+    const own = allowed.filter(({ applies }) => applies(message)),
+      place = shown.push(message),
+      label = `Select message ${place}`;
+    if (own.length) boxes.set(message, h("input", { type: "checkbox", "aria-label": label, onchange: showSelection }));
+    const actions = () => own.map((each) => button(each.title, () => act(each, queue, [message], onChange), each.kind));
+    return messageRows(queue, message, place, boxes.get(message), actions);
+  }
+
+  function append(found) {
+    if (!shown.length) rows.replaceChildren();
+    rows.append(...found.flatMap(drawRows));
+    list.classList.toggle(
+      "with-jobs",
+      shown.some(({ job, job_id: id }) => job || id),
+    );
+    list.classList.toggle(
+      "only-calls",
+      shown.every((message) => message.call),
+    );
+    list.classList.toggle(
+      "with-groups",
+      shown.some(({ group }) => group),
+    );
+    showSelection();
+  }
+
+  /** The old rows stay until the next ones come, so that the page does not jump. They can no longer be selected. */
+  function clear() {
+    boxes.forEach((box) => box.remove());
+    boxes.clear();
+    shown.length = 0;
+    showSelection();
+  }
+  return { elements: [list, bar], shown, append, clear };
+}

@@ -1,0 +1,216 @@
+// The page that searches all queues. It forgives what a person leaves out, so it changes only rows that it shows.
+import { namedVhost } from "./address.js";
+import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
+import { button, count, h, put, setText } from "./dom.js";
+import { BODY_BYTES, messageList } from "./message_list.js";
+import {
+  callWhenFree,
+  choosesQueues,
+  KEYS,
+  lacksField,
+  pathOfSearch,
+  quote,
+  splitSearch,
+  term,
+  toFilter,
+} from "./scan.js";
+
+const FIRST_PAGE = 10;
+const PAGE = 50;
+const WORDS_MAX = 16;
+const ROUND_MS = 10_000; // After this time, or this many further queues with matches, the search waits for the user.
+const ROUND_QUEUES = 10;
+
+const queuesText = (n) => `${count(n)} ${n === 1 ? "queue" : "queues"}`;
+const sizeOf = ({ ready, leased, delayed, scheduled, retained = 0 }) => ready + leased + delayed + scheduled + retained;
+const isSame = (one, other) => one.toLowerCase() === other.toLowerCase();
+const hasFailed = ({ origin }, { dead_letter: letter }) =>
+  origin !== null || ["discarded", "delivery_limit"].includes(letter?.reason);
+
+/** Return the queues with messages, the smallest first. Ask `mayTry` which of them the user may peek at. */
+export async function listFilledQueues() {
+  const queues = (await fetchListing("queues")).queues.filter(sizeOf).sort((one, other) => sizeOf(one) - sizeOf(other));
+  await loadVerdicts(queues.filter(({ vhost }) => vhost === namedVhost()).map(({ name }) => ["PeekQueue", name]));
+  return queues;
+}
+
+/** Return what a search asks for: fields of FindMessages, the queues that it `covers`, and the matches it `keeps`. */
+function planSearch(search) {
+  const { terms, text, words: split } = splitSearch(search),
+    words = split.length > WORDS_MAX ? [text] : split, // Such as a pasted error.
+    valuesOf = (wanted) => terms.flatMap(([key, value]) => (key === wanted ? [value] : [])),
+    own = terms.filter((each) => !choosesQueues(each));
+  const [names, states] = ["queue", "state"].map(valuesOf),
+    isFailed = states.includes("failed"),
+    isWaiting = states.includes("waiting");
+  if (isFailed && states.length > 1) throw new Error("state:failed cannot be combined with another state.");
+  return {
+    terms: own,
+    words,
+    names,
+    filter: toFilter(own),
+    covers: (queue) =>
+      (!names.length || names.some((name) => isSame(name, queue.name))) &&
+      (isFailed ? queue.dead_letters > 0 : !isWaiting || queue.origin === null),
+    keeps: (queue, message) => (isFailed ? hasFailed(queue, message) : !isWaiting || !hasFailed(queue, message)),
+  };
+}
+
+/** Return the exact search that comes closest, with the full names of the messages that were found. */
+function toExactSearch({ terms, words }, found) {
+  const common = (field) => (found.every((each) => each[field] === found[0][field]) ? found[0][field] : "");
+  const names = { job: common("job"), group: common("group"), id: common("job_id") },
+    exact = terms.map(([key, value]) => [key, names[key] || value]),
+    rest = [];
+  for (const word of words) {
+    const key = Object.keys(names).find((each) =>
+      [names[each], names[each].split(/[.:]/).at(-1)].some((name) => isSame(name, word)),
+    );
+    if (!key) rest.push(word);
+    else if (!exact.some(([each]) => each === key)) exact.push([key, names[key]]);
+  }
+  return [...exact.map((each) => term(...each)), ...(rest.length ? [quote(rest.join(" "))] : [])].join(" ");
+}
+
+/** Return the search of one queue. Each `step()` makes one call while it `isOpen()`. It calls `resume` for more. */
+function queueSearch(queue, plan, resume) {
+  const { name, vhost } = queue,
+    title = h("a", { title: "Open this queue with an exact search, to act on all matches" }, name),
+    note = h("p"),
+    more = button("Show more", () => {
+      wanted += PAGE;
+      resume();
+    });
+  const section = h("section.card.table.found", { hidden: true, "aria-label": name });
+  let list,
+    request,
+    wanted = FIRST_PAGE,
+    isComplete;
+  const found = () => list?.shown.length ?? 0;
+
+  function begin() {
+    list?.clear();
+    isComplete = false;
+    request = { name, filter: plan.filter, loose: true, words: plan.words, body_bytes_max: BODY_BYTES };
+  }
+
+  async function draw(messages) {
+    if (!list) {
+      if (vhost === namedVhost()) await loadVerdicts(["PurgeQueue", "RedriveQueue"].map((action) => [action, name]));
+      list = messageList(queue, () => {
+        begin();
+        resume();
+      });
+      put(section, h("header", h("h2", title, h("small.in", vhostOf(queue))), note), list.elements, more).hidden =
+        false;
+    }
+    list.append(messages);
+    if (found()) title.href = pathOfSearch(name, toExactSearch(plan, list.shown), vhost);
+    setText(note, isComplete ? `All that match: ${count(found())}.` : `The first ${count(found())} that match.`);
+    more.hidden = isComplete || found() < wanted;
+  }
+
+  async function step() {
+    const own = request;
+    own.page_size = Math.min(PAGE, wanted - found());
+    try {
+      const { messages, progress } = await callWhenFree("FindMessages", own, vhost);
+      if (own !== request) return;
+      [own.cursor, isComplete] = [progress.cursor, progress.complete];
+      const kept = messages.filter((message) => plan.keeps(queue, message));
+      if (list || kept.length) await draw(kept);
+    } catch (error) {
+      search.isDenied = error.status === 403; // Only a member knows that in another virtual host.
+      search.problem = lacksField(error) ? "this member is before 0.8.0, so search on the queue's page" : error.message;
+    }
+  }
+  const search = { name, section, step, found, isOpen: () => !search.problem && !isComplete && found() < wanted };
+  begin();
+  return search;
+}
+
+/** Say why a search that covers `queues` may have found nothing. */
+function explainNothing({ words, names, filter }, queues) {
+  const unknown = words.map((word) => word.match(/^[a-z][a-z_-]*:(?!\/)/)?.[0]).find(Boolean),
+    empty = names.find((name) => !queues.some((queue) => isSame(name, queue.name)));
+  return [
+    empty && `There is no queue ${empty} with such messages.`,
+    unknown && `${unknown} is no key, so it was searched as text. The keys are ${KEYS.join(", ")}.`,
+    (filter.job || filter.group || filter.job_id) && "A key needs the whole name. Leave it out to search for a part.",
+    words.length > 1 && "A message must have all the words.",
+    "Jobs that are done are no longer in a queue.",
+  ].filter(Boolean);
+}
+
+export function searchPage(main) {
+  const text = new URLSearchParams(location.search).get("q")?.trim() ?? "",
+    note = h("p.soft", { role: "status" }, "Searching …"),
+    problems = h("p.soft"),
+    results = h("div"),
+    onward = button("Search on", run, "primary");
+  let plan,
+    queues,
+    searches,
+    isRunning = false;
+  onward.hidden = true;
+  main.append(h("header.head", h("h1", "Search"), onward), note, problems, results);
+
+  function report() {
+    const open = searches.filter((each) => each.isOpen()).length,
+      matching = searches.filter((each) => each.found()).length,
+      failed = searches.filter((each) => each.problem && !each.isDenied),
+      searched = searches.filter((each) => !each.problem).length,
+      denied = queues.length - searched - failed.length;
+    const outcome = matching
+      ? `Found in ${count(matching)} of ${queuesText(searched)}.`
+      : `No message matches${open ? " so far" : ` in ${queuesText(searched)}`}.`;
+    const rest = open ? [`${isRunning ? "Still searching" : "Not searched to the end"}: ${queuesText(open)}.`] : [];
+    setText(note, [outcome, ...rest, ...(matching || open ? [] : explainNothing(plan, queues))].join(" "));
+    put(
+      problems,
+      denied > 0 && `Not searched, because you may not peek: ${queuesText(denied)}. `,
+      failed.length > 0 &&
+        h("span.warn", `The search failed in ${queuesText(failed.length)}. ${failed[0].name}: ${failed[0].problem}`),
+    );
+    onward.hidden = isRunning || !open;
+  }
+
+  /** Let the queues take turns, one call at a time, so that a large one hides no other and no member is crowded. */
+  async function run() {
+    if (isRunning) return;
+    isRunning = true;
+    const matching = () => searches.filter((each) => each.found()).length,
+      [endsMs, most] = [Date.now() + ROUND_MS, matching() + ROUND_QUEUES];
+    for (let at; results.isConnected && (at = searches.findIndex((each) => each.isOpen())) >= 0;) {
+      const [next] = searches.splice(at, 1);
+      searches.push(next);
+      await next.step();
+      if (Date.now() > endsMs || matching() >= most) break;
+      report();
+    }
+    isRunning = false;
+    report();
+  }
+
+  async function begin() {
+    if (!text) return setText(note, "Type the name, id, group, arguments or error of a job into the box above.");
+    plan = planSearch(text);
+    queues = (await listFilledQueues()).filter(plan.covers);
+    searches = queues.filter((queue) => mayTry("PeekQueue", queue)).map(start);
+    put(
+      results,
+      searches.map(({ section }) => section),
+    );
+    await run();
+  }
+
+  function start(queue) {
+    const search = queueSearch(queue, plan, () => {
+      searches.unshift(...searches.splice(searches.indexOf(search), 1));
+      run();
+    });
+    return search;
+  }
+  begin().catch((error) => setText(note, error.message));
+  return () => {};
+}

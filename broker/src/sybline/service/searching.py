@@ -1,0 +1,62 @@
+"""Compares jobs as a person would: errors by their type, and searches in any case and without a job's module."""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sybline.service.header_sets import read_header_set
+from sybline.service.jobs import MessageContent
+
+WORDS_MAX: Final = 16
+WORD_CHARACTERS_MAX: Final = 1_000
+_TYPE_CHARACTERS_MAX: Final = 100
+# A class at the start of a text, also in a repr. `Http404` is one, and `ord_8f3a` is none.
+_CLASS: Final = re.compile(r"(?:[\w<>]+\.)*(?:(?=[A-Z]\w*[a-z]{2})\w+|[A-Za-z_$]+)(?=: |:?$|\()", re.MULTILINE)
+_QUOTED: Final = re.compile(r"""(?<!\w)(?:'[^']*'|"[^"]*")""")
+_VARYING: Final = re.compile(r"[\d@/]")  # In an id, an address or a path.
+
+
+def classify_error(text: str) -> str:
+    """Return the class of an exception. For another text, return its first line with `*` for what may vary."""
+    if found := _CLASS.match(text):
+        return found[0][:_TYPE_CHARACTERS_MAX]
+    words = _QUOTED.sub("*", text.strip().partition("\n")[0]).split()
+    return " ".join("*" if _VARYING.search(each) else each for each in words)[:_TYPE_CHARACTERS_MAX].rstrip()
+
+
+class LooseSearch:
+    """Conditions that ignore case. An empty one is no condition."""
+
+    def __init__(self, words: Sequence[str], *, job: str = "", group: str = "", error: str = "") -> None:
+        self._job, self._group, self._error = job.casefold(), group.casefold(), error.casefold()
+        self._words = [_compile_word(each.casefold()) for each in words]
+
+    def accepts(self, content: MessageContent, error: str) -> bool:
+        """Return whether a message with this error matches."""
+        if self._group not in ("", content.group.casefold()) or self._error not in error.casefold():
+            return False
+        if self._job and not f".{content.job().casefold()}".endswith((f".{self._job}", f":{self._job}")):
+            return False
+        missing = self._words
+        for text in map(str.casefold, _list_texts(content, error)):
+            if not (missing := [each for each in missing if not each.search(text)]):
+                return True
+        # Decoding headers is slow, and the stored form also has their names.
+        stored = content.stored_headers.decode(errors="replace").casefold()
+        if not all(each.search(stored) or each.pattern[0].isdigit() for each in missing):
+            return False
+        values = "\n".join(read_header_set(content.stored_headers).texts.values()).casefold()
+        return all(each.search(values) for each in missing)
+
+
+def _compile_word(word: str) -> re.Pattern[str]:
+    """A number must stand alone, or 300 would be found in 1300 and in every fiftieth UUID."""
+    if word.isdecimal():
+        return re.compile(rf"{word}(?<![^\W_]{word})(?![^\W_])")  # The literal comes first, which is much faster.
+    return re.compile(re.escape(word))
+
+
+def _list_texts(content: MessageContent, error: str) -> Iterator[str]:
+    yield f"{content.job()}\n{content.group}\n{error}"
+    yield bytes(content.body).decode(errors="replace")
+    yield from content.decoded_texts()
