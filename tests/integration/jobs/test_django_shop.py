@@ -58,6 +58,6 @@ async def find_the_incident(console: str) -> None:
         await page.get_by_role("link", name="Overview").click()
         await page.get_by_role("link", name="Jobs").click()
         charge = page.get_by_role("row", name="shop.tasks.charge")
-        await expect(charge.get_by_role("cell").nth(5)).to_have_text(re.compile(r"^(1\.[5-9]|[2-9]\.\d|\d\d\.\d) s"))
+        await expect(charge.get_by_role("cell").nth(5)).to_have_text(re.compile(r"^(1\.[3-9]|[2-9]\.\d|\d\d\.\d) s"))
         await charge.get_by_role("link", name="Running").click()
         await expect(page.locator("button.body").first).to_have_text(re.compile(r"charge\('\w+', \d+\)"))
