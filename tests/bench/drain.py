@@ -18,7 +18,7 @@ from tests.workers.fleet import Fleet, running_fleet
 from tests.workers.kinds import KINDS
 
 WORKERS, SLOTS, SHORT_S, LONG_S, STEP_S = 3, 4, 0.1, 30, 0.5
-LONG_EVERY = 15  # Long tasks then fill a third of the slots.
+LONG_EVERY = 16  # They fill a third of the slots. With a multiple of WORKERS, one worker would get them all.
 CELERY = KINDS["celery-amqp-prefork-tutorial"]
 SHARED = SimpleNamespace(kind=replace(CELERY, own_queue="shared"))
 
