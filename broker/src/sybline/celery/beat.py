@@ -152,7 +152,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             if self._clock.correct(error):
                 return False
             if progress.last_run is not None and progress.last_run.correct(error):
-                progress.due_ms = self._clock.now_ms()
+                # Another announcement could bring another time, if a router sends the runs to a different queue.
+                progress.due_ms, progress.announce_s = self._clock.now_ms(), self._clock.monotonic_s() + _ANNOUNCE_S
                 return True
             wait_s = _RETRY_S[min(progress.failures, len(_RETRY_S) - 1)]
             progress.retry_s, progress.failures = self._clock.monotonic_s() + wait_s, progress.failures + 1
