@@ -279,7 +279,7 @@ BENCH.changed-jobs = tests.bench --only $(or $(PARTS),changes replacements)
 BENCH.commits = tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
 ## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n
 BENCH.connections = tests.bench.connection_storm $(if $(CLIENTS),--clients $(CLIENTS))
-## the wait of short Celery tasks beside long ones in a rolling restart, with one drain turn and with three; about 10 minutes
+## the wait of short Celery tasks beside long ones in a rolling restart, with one drain turn and with three; about 7 minutes
 BENCH.drain = tests.bench.drain
 ## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); parts: rates idle fairness fleet million unused unique keys tenants held
 BENCH.flow = tests.bench.flow_control $(PARTS)
