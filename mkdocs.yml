@@ -13,6 +13,7 @@ not_in_nav: |
   adr/*
   operations/damaged-log.md
   operations/state-checks.md
+  reference/group-limits.md
 validation:
   omitted_files: warn
   anchors: warn
@@ -162,7 +163,6 @@ nav:
           - reference/delivery.md
           - reference/dead-letters.md
           - reference/flow-control.md
-          - reference/group-limits.md
           - reference/unique-jobs.md
           - reference/schedules.md
           - reference/streams.md

@@ -26,6 +26,8 @@ comparison.md:
   comparison-with-rabbitmq-and-jetstream: comparison.md#message-brokers
 configuration.md:
   variables-of-the-original-sybline: aliases.md#variables-of-the-original-sybline
+console.md:
+  architecture: reference/console.md#architecture
 consuming.md:
   long-jobs-through-restarts: long-jobs.md
 getting-started.md:
@@ -34,8 +36,6 @@ kubernetes-resources.md:
   conditions: reference/operator.md#conditions
 kubernetes.md:
   labels-and-annotations: reference/clusters.md#labels
-console.md:
-  architecture: reference/console.md#architecture
 login.md:
   login-rate: performance.md#login-rate
   rules: reference/login.md#validation-of-tokens
@@ -80,6 +80,8 @@ rabbitmq-tools.md:
   tested-versions: management-api.md#tested-tools
 reference/flow-control.md:
   exceptions: reference/flow-control.md#overrides
+reference/group-limits.md:
+  "": reference/flow-control.md#limits-for-groups
 rest.md:
   short-routes: reference/api.md#short-routes
   methods: reference/api.md#methods

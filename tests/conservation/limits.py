@@ -7,7 +7,7 @@ from typing import Any
 from tests.conservation.rules import Copy
 from tests.conservation.steps import STUCK, UNEXPECTED, Finding, Step
 
-_TOKEN_LATE_MS = 20  # reference/group-limits.md
+_TOKEN_LATE_MS = 20  # reference/flow-control.md
 
 
 class Limits:
