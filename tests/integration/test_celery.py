@@ -461,3 +461,4 @@ async def test_failed_task_is_found_by_its_name_and_has_its_exception(
         await wait_for(lambda: counts(api, "celery-dlq") == (1, 0), what="the task is a dead letter")
         found = await call_as(client, "FindMessages", name="celery-dlq", filter={"headers": {"task": "shop.fail"}})
     assert [(each.job, each.job_id, each.error) for each in found.messages] == [("shop.fail", "7", error)]
+    assert found.messages[0].call == "fail()"
