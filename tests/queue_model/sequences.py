@@ -48,7 +48,6 @@ FLOW_VALUES = {  # The first is the default.
     "group_rate_burst": (0, 1, 3),
     "unique_until": ("", "delivery", "ack"),
     "unique_for_ms": (0, 0, 500, 4_000),
-    "job_figures": ("", "always"),  # It must change nothing.
 }
 # Queues without features in state version 1, and in the newest; all features but flow control and unique jobs; one
 # busy queue with these two; everything.
@@ -60,6 +59,7 @@ def with_later_options(rng: Random, features: QueueFeatures, focus: str) -> Queu
     """Add random values for the options that `random_features` lacks."""
     empties_key = features.keeps_routing_keys and rng.random() < 0.2
     features = replace(features, empty_dead_letter_routing_key=empties_key, consumer_timeout_ms=rng.choice((0, 3_000)))
+    features = replace(features, job_figures=rng.choice(("", "always")))  # It must change nothing.
     if focus == FLOW:
         features = replace(features, single_active_consumer=False, exclusive=False, auto_delete=False, expires_ms=0)
         features = replace(features, message_ttl_ms=0)
