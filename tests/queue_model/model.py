@@ -480,6 +480,8 @@ class Model(Messages):
         target = self.queues.get(command.target or queue.name.removesuffix(limits.DEAD_LETTER_SUFFIX))
         if target is None:
             return Reason.QUEUE_NOT_FOUND if command.target or (ready and command.amount and not ids) else 0
+        if not (ready and command.amount):  # It changes nothing, so parked messages wait for the next tick.
+            return 0
         moved = 0
         for message in chosen[: command.amount]:
             if self.move_in(queue, message, target, moved_copy(message)):
