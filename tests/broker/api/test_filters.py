@@ -151,6 +151,7 @@ async def test_loose_search_ignores_case_and_modules_and_needs_every_word(
     assert await search(group="CAFÉ-noir", error="timeout") == await search("invoice", "café") == [300, 1300]
     assert await search("zoë müller") == await search("300") == await search("order-300", "noir") == [300]
     assert await search("acme", "ann") == await search("x-exception") == await search(error="refused") == []
+    assert await search("send_invoice(3001,") == [3001]
     for words in ([""], ["word"] * 17):
         with refused("INVALID_ARGUMENT", "up to 16 words"):
             await search(*words)

@@ -8,6 +8,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.errors import NoLeader
+from sybline.state_machine.commands import SetClock
 from sybline.telemetry.job_metrics import render_job_metrics
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import serving_amqp
@@ -130,6 +131,18 @@ async def test_time_until_an_eta_in_the_worker_is_neither_wait_nor_run_time(api,
     await worker.run(seconds=13)
     [job] = (await read(api)).jobs
     assert (job.wait.p50_ms, job.run.p50_ms) == (0, pytest.approx(3000, abs=2))
+
+
+async def test_downtime_of_the_cluster_is_wait_and_an_expired_task_has_failed(api, worker):
+    api.log.apply(SetClock(0))
+    for seconds in (60, 600):
+        await worker.send(expires=datetime.fromtimestamp(api.clock.wall_ms() / 1000 + seconds, UTC).isoformat())
+    api.log.advance(1)
+    api.log.apply(SetClock(90_000))
+    await worker.run()
+    await worker.run()
+    [job] = (await read(api)).jobs
+    assert (job.done, job.failed, job.wait.p50_ms) == (1, 1, pytest.approx(91_000, abs=2))
 
 
 @pytest.mark.parametrize(

@@ -36,16 +36,16 @@ from sybline.telemetry.job_metrics import OTHERS, CountedJob
 
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
-# The totals of its name, its monotonic start, what a nack means (REQUEUED or FAILED), and the number of its delivery.
-_Run: TypeAlias = tuple[list[int], float, int, int]
+# The totals of its name, its monotonic start, what an ack and a nack count as, and the number of its delivery.
+_Run: TypeAlias = tuple[list[int], float, int, int, int]
 _Holder: TypeAlias = tuple[QueueKey, bytes]
 
 
 class JobReader(Protocol):
     """Reads what frameworks write into messages."""
 
-    def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int]:
-        """Return a job's name, and the Unix time in ms until which its worker holds it, or 0."""
+    def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
+        """Return a job's name, and the Unix times in ms before and after which its worker does not run it, or 0."""
 
     def may_have_retries(self, command: Enqueue) -> bool:
         """Return False if a quick search shows that a publish has no retry."""
@@ -91,7 +91,8 @@ class JobCounter:
             return
         number, attempts, has_moves = counted
         jobs, runs = self._open_queue(queue, number), self.running.setdefault((queue, holder), {})
-        now_ms, now_s, read_start = self._log.now_ms(), self._clock.monotonic_s(), self._reader.read_start
+        to_wall = self._machine().log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
+        now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
         for row in rows.rows:
             delivery, size = row.delivery, row.size
             nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
@@ -99,24 +100,24 @@ class JobCounter:
                 position = row.position + at
                 if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
                     continue
-                name, eta_ms = read_start(row.bodies[at * size : (at + 1) * size], row.headers)
+                name, eta_ms, expires_ms = read_start(row.bodies[at * size : (at + 1) * size], row.headers)
                 totals = (jobs.names.get(name) or self._add_name(jobs, name)).totals
-                wait_ms = now_ms - (self._ready_ms(queue, position, row) if has_moves else row.published_ms)
-                began_s = now_s
-                if eta_ms:  # Until then, the job neither waits nor runs.
-                    late_ms = self._clock.wall_ms() - eta_ms
-                    wait_ms, began_s = min(wait_ms, late_ms), now_s - min(0, late_ms) / 1000
+                ready_ms = to_wall(self._ready_ms(queue, position, row) if has_moves else row.published_ms)
+                wait_ms, began_s = now_ms - ready_ms, now_s
+                if eta_ms > ready_ms:  # Until then, the job neither waits nor runs.
+                    wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
                 if delivery.acquired_count == 1:
                     _observe(totals, WAIT, wait_ms)
                 if self._runs < _RUNS_MAX:
                     self._runs += 1
-                    runs[position] = totals, began_s, nacked, delivery.acquired_count
+                    acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
+                    runs[position] = totals, began_s, acked, nacked, delivery.acquired_count
                 else:
                     totals[UNKNOWN] += 1
 
     def _end_earlier_run(self, runs: dict[int, _Run], position: int, acquired_count: int) -> bool:
         """End the run of an expired lease. Return False if the same delivery is merely sent again."""
-        if runs[position][3] == acquired_count:
+        if runs[position][-1] == acquired_count:
             return False
         self._runs -= 1
         runs.pop(position)[0][UNKNOWN] += 1
@@ -157,7 +158,7 @@ class JobCounter:
         """End the runs that a command names. If it is never committed, the next run of those jobs counts as well."""
         if not (runs := self.running.get((command.caller.queue_key(command.queue), command.caller.consumer))):
             return
-        verdict = ACKED if type(command) is Ack else FAILED if isinstance(command, Reject) else None
+        is_ack, is_reject = type(command) is Ack, isinstance(command, Reject)
         now_s, has_run = self._clock.monotonic_s(), not (isinstance(command, Nack) and command.undelivered)
         for each in command.ranges:
             named: Iterable[int] = range(each.position, each.position + each.count)
@@ -167,8 +168,8 @@ class JobCounter:
                 if (run := runs.pop(position, None)) is not None:
                     self._runs -= 1
                     if has_run:
-                        totals, began_s, nacked, _ = run
-                        totals[nacked if verdict is None else verdict] += 1
+                        totals, began_s, acked, nacked, _ = run
+                        totals[acked if is_ack else FAILED if is_reject else nacked] += 1
                         _observe(totals, RUN, int((now_s - began_s) * 1000))
 
     def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
@@ -176,7 +177,7 @@ class JobCounter:
         runs = self.running.pop((queue, holder), {})
         self._runs -= len(runs)
         if is_broken:
-            for totals, _, nacked, _ in runs.values():
+            for totals, _, _, nacked, _ in runs.values():
                 totals[nacked] += 1
 
     def on_resume(self, queue: QueueKey, former: bytes, holder: bytes) -> None:

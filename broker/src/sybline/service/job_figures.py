@@ -25,6 +25,7 @@ from sybline.telemetry.job_counts import MINUTE_MS, WINDOW_MINUTES, Minute
 
 _TICK_S: Final = 0.5
 _WINDOW_S: Final = WINDOW_MINUTES * 60
+_START_SPREAD_S: Final = 60  # A member that started this much later than another has restarted, or joined.
 _PAGE_BYTES: Final = 3_800  # With its key, it fits into a note.
 _JOBS_PER_TURN: Final = 100  # After this many, the event loop gets a turn.
 
@@ -207,12 +208,13 @@ def _find_gaps(heads: dict[int, _Head | None], counted_s: dict[QueueKey, float |
     covered_s = min(_WINDOW_S, max([_WINDOW_S if each is None else each for each in counted_s.values()]))
     if young := {queue: age_s for queue, age_s in counted_s.items() if age_s is not None and age_s < _WINDOW_S}:
         yield Gap("first_count", age_s=max(young.values()), queues=tuple(sorted(young)))
+    present = [each for each in heads.values() if each is not None]
+    oldest_s = max([each.started_s for each in present], default=0.0)
     for member, head in heads.items():
         if head is None:
             yield Gap("member_missing", member)
-        elif head.started_s < covered_s:
+        elif head.started_s < max(covered_s, min(_WINDOW_S, oldest_s - _START_SPREAD_S)):
             yield Gap("member_started", member, head.started_s)
-    present = [each for each in heads.values() if each is not None]
     if removals := [each.removal_s for each in present if each.removal_s is not None and each.removal_s < covered_s]:
         yield Gap("member_removed", age_s=min(removals))
     if lost := [

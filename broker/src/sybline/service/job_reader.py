@@ -12,24 +12,19 @@ from sybline.state_machine.commands import Enqueue, EnqueueFrame
 _RETRY: Final = re.compile(rb'retries(?!I\0\0\0\0|": ?0)')
 # The start of Celery's header `task`, up to the length of a short name, in AMQP's form or in protobuf.
 _TASK: Final = re.compile(rb"\x04task(?:S\0\0\0|\x12)[\x01-\x7f]")
-_ETA: Final = b"\x03etaS"  # An AMQP header with a text. Over `sybline://`, such tasks wait in a queue with figures.
+_TIMES: Final = re.compile(rb"\x03etaS|\x07expiresS")  # These AMQP headers of Celery, unless they are null.
 
 
 class FrameworkJobReader:
     """The `JobReader` for the frameworks of `jobs.py`."""
 
-    def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int]:
-        has_eta = _ETA in headers
-        if (found := _TASK.search(headers)) is not None and not has_eta:
-            return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0
+    def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
+        if (found := _TASK.search(headers)) is not None and not _TIMES.search(headers):
+            return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
         if not may_have_name(body, headers):
-            return "", 0
+            return "", 0, 0
         content = MessageContent(body, headers, "")
-        if has_eta:
-            with suppress(ValueError, OverflowError):  # A header may be anything.
-                eta = datetime.fromisoformat(content.header("eta") or "")
-                return content.job(), int(eta.timestamp() * 1000) if eta.tzinfo else 0
-        return content.job(), 0
+        return content.job(), _to_unix_ms(content.header("eta")), _to_unix_ms(content.header("expires"))
 
     def may_have_retries(self, command: Enqueue) -> bool:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():
@@ -40,3 +35,11 @@ class FrameworkJobReader:
     def read_retry(self, body: memoryview, headers: bytes) -> str | None:
         content = MessageContent(body, headers, "")
         return content.job() if content.is_retry() else None
+
+
+def _to_unix_ms(text: str | None) -> int:
+    if text and text != "null":
+        with suppress(ValueError, OverflowError):  # A header may be anything.
+            time = datetime.fromisoformat(text)
+            return int(time.timestamp() * 1000) if time.tzinfo else 0
+    return 0

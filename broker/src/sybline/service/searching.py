@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from sybline.service.header_sets import read_header_set
+from sybline.service.job_calls import describe_call
 from sybline.service.jobs import MessageContent
 
 WORDS_MAX: Final = 16
@@ -30,6 +31,7 @@ class LooseSearch:
     def __init__(self, words: Sequence[str], *, job: str = "", group: str = "", error: str = "") -> None:
         self._job, self._group, self._error = job.casefold(), group.casefold(), error.casefold()
         self._words = [_compile_word(each.casefold()) for each in words]
+        self._has_call_syntax = any("=" in each or "(" in each for each in words)
 
     def accepts(self, content: MessageContent, error: str) -> bool:
         """Return whether a message with this error matches."""
@@ -40,6 +42,10 @@ class LooseSearch:
         missing = self._words
         for text in map(str.casefold, _list_texts(content, error)):
             if not (missing := [each for each in missing if not each.search(text)]):
+                return True
+        if self._has_call_syntax:  # A pasted `page=3` is only in the call as rows show it.
+            call = describe_call(content).casefold()
+            if not (missing := [each for each in missing if not each.search(call)]):
                 return True
         # Decoding headers is slow, and the stored form also has their names.
         stored = content.stored_headers.decode(errors="replace").casefold()

@@ -21,7 +21,7 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name or 'QUEUE')}"
         return CommandResult(response, f"{subject} job figures; turn them on with `{command} --job-figures always`")
     rows = [_describe(each, with_queue=not arguments.name) for each in response.jobs]
-    lines = format_table(without_empty_columns(rows)) if rows else ["no jobs in the last hour"]
+    lines = format_table(without_empty_columns(rows)) if rows else ["no jobs were counted in the last hour"]
     if response.total > len(rows):
         lines.append(f"and {response.total - len(rows):,} more")
     return CommandResult(response, "\n".join([*lines, *(escape_controls(each.text) for each in response.gaps)]))
