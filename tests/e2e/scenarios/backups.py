@@ -6,6 +6,7 @@ from tests.e2e.backup_store import SECRET, await_backup, backup_store, request_b
 from tests.e2e.declared import Team
 from tests.e2e.kube import wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario, reason_in
+from tests.e2e.scenarios.plugin import bind_role
 
 
 def restore_beside(life: Life) -> None:
@@ -31,7 +32,7 @@ def restore_beside(life: Life) -> None:
         )
         assert (reason_in(staging.status(), "Ready"), staging.pods()) == ("RestoreFailed", {})
         assert backup["id"] in staging.status()["phase"]
-        assert backup["id"] in staging.sybline("backup", "list")
+        assert backup["id"] in staging.sybline(bind_role(life.kube, "sybline-plugin-backups"), "backup", "list")
         assert staging.sybline("backup", "verify").strip() == f"{backup['id']}: ok"
         staging.patch({"pepperSecretRef": life.body()["spec"]["pepperSecretRef"]})
         staging.settle(1)

@@ -1,9 +1,6 @@
-"""What an administrator does with the plugin, after losing a password, and to stop or move a cluster."""
+"""What an administrator does after losing a password, and to stop or move a cluster."""
 
 import re
-import subprocess
-import tarfile
-import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -12,35 +9,11 @@ from tests.e2e.crash_workflows import class_of, make_class
 from tests.e2e.declared import Team
 from tests.e2e.images import ROOT
 from tests.e2e.installation import create_namespace, delete_namespace, upgrade_operator
-from tests.e2e.kube import COMMAND_S, Kube, run, wait_for
+from tests.e2e.kube import Kube, run, wait_for
 from tests.e2e.life import GONE_S, SETTLED_S, Life, Scenario, reason_in
 from tests.e2e.scenarios.disks import claims, ids
 
 BODY = "a-body-that-no-report-may-have"
-
-
-def use_plugin(life: Life) -> None:
-    """Run commands with their input and exit status, read the status, and search a report for secrets."""
-    life.sybline("publish", "--create", "parcels", text=f"{BODY}\n")
-    command = ["kubectl", "sybline", life.name, "-n", life.kube.namespace, "queues", "show"]
-    assert subprocess.run(command, capture_output=True, timeout=COMMAND_S, check=False).returncode == 2
-    status = life.sybline("status")
-    assert re.search(r"^parcels .* no consumer", status, re.MULTILINE), status
-    assert all(name in status for name in life.pods()), status
-    with tempfile.TemporaryDirectory() as directory:
-        life.sybline("report", f"--file={directory}/report.tgz")
-        with tarfile.open(f"{directory}/report.tgz") as archive:
-            texts = {each.name.partition("/")[2]: archive.extractfile(each).read().decode() for each in archive}
-    assert "errors.txt" not in texts, texts["errors.txt"]
-    assert "sybline_raft_term" in texts[f"metrics/{life.name}-0.txt"]
-    assert {"events.txt", "settings.yaml", f"logs/{life.name}-0.log"} <= texts.keys()
-    assert any(name.startswith("logs/operator/") for name in texts)
-    admin = life.kube.secret(f"{life.name}-admin")
-    hidden = [BODY, "PRIVATE KEY", admin["password"].strip(), admin["pepper"]]
-    hidden += life.kube.secret(f"{life.name}-peer").values()
-    assert [(name, each) for name, text in texts.items() for each in hidden if each in text] == []
-    assert life.sybline("consume", "parcels", "--count=1").strip() == BODY
-    life.sybline("queues", "delete", "parcels", "--yes")
 
 
 def reset_and_hibernate(life: Life) -> None:
@@ -146,7 +119,6 @@ def lose_namespace(life: Life) -> None:
 
 
 SCENARIOS = (
-    Scenario("kubectl sybline", use_plugin, core=True, unnoticed=True),
     Scenario("reset the administrator, and hibernate", reset_and_hibernate, core=True),
     Scenario("change the storage class", change_class),
     Scenario("a namespace lost, its volumes retained", lose_namespace),

@@ -127,7 +127,7 @@ def _wait_for_deployment(kubectl: Kubectl, name: str) -> None:
     available = "--output=jsonpath={.status.availableReplicas}"
     while kubectl.run("get", "deployment", name, "--ignore-not-found", available) in ("", "0"):
         if time.monotonic() >= ends_s:
-            raise PluginError(f"the Deployment {name} is not available after {_CONSOLE_START_S} s")
+            raise PluginError(f"the Deployment {name} is not available after {_CONSOLE_START_S} s; see `status`")
         time.sleep(_POLL_S)
 
 

@@ -19,6 +19,7 @@ from sybline_operator.plugin.kubectl import BROKER, CALL_S, Cluster, PluginError
 
 # It prints one line with the login, and waits for an empty one. Then it joins its input and output to the member's
 # port, until either side closes. It is not Python, because its memory counts against the member's limit.
+# It waits for both children, because the member, as process 1, would leave them as zombies.
 _RELAY: Final = f"""
 cd /etc/sybline || exit
 files="admin/username admin/password tls/ca.crt tls/tls.crt"
@@ -30,7 +31,7 @@ cat <&3 &
 cat <&0 >&3 &
 wait -n
 kill $(jobs -p) 2>/dev/null
-exit 0
+wait
 """
 _LOGIN_BYTES_MAX: Final = 2 * 1024 * 1024  # A Secret has 1 MiB at most.
 _CHUNK_BYTES: Final = 256 * 1024
