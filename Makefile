@@ -193,7 +193,7 @@ test-flow: sync .venv-tools/.synced  ## the model of queues; flow control's tuto
 	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),2000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
 	  tests/broker/state_machine/queues/test_model.py tests/flow_control/clients.py
 
-.PHONY: test-workers e2e-workers
+.PHONY: test-workers e2e-workers e2e-shop
 test-workers: sync .venv-tools/.synced  ## real workers through stops, crashes and outages, against the table in docs/long-jobs.md; K=events, ONLY=workers (a regular expression)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/workers -c requirements/dev.txt \
 	  $$(grep -oE '(dramatiq|nameko)==[0-9.]*' pyproject.toml)
@@ -329,7 +329,7 @@ docs: sync  ## build the manual into build/site; a broken link is an error
 pictures: sync  ## the pictures in docs/console.md (needs chromium)
 	$(BIN)/python -m tests.pictures
 
-E2E = $(BIN)/python -m tests.e2e.cluster run $(if $(KEEP),--keep) --limit-s $(or $(LIMIT_S),$(if $(LONG),14400,1800)) -- $(MAKE) --no-print-directory
+E2E = $(BIN)/python -m tests.e2e.cluster run $(if $(KEEP),--keep) $(EXTRA_IMAGE:%=--extra-image %) --limit-s $(or $(LIMIT_S),$(if $(LONG),14400,1800)) -- $(MAKE) --no-print-directory
 
 e2e: sync  ## on a kind cluster of its own, or that of SYBLINE_E2E_KUBECONFIG; LONG=1: all of it, KEEP=1: leaves it running
 	$(E2E) e2e-here
@@ -347,9 +347,15 @@ e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and re
 	$(E2E) e2e-operations-here
 
 e2e-workers: LONG = 1
-e2e-workers: sync .venv-tools/.synced  ## eight Celery workers with tasks of 60 s through an upgrade and a node drain; as e2e-crash
+e2e-workers: EXTRA_IMAGE = release
+e2e-workers: sync .venv-tools/.synced  ## eight Celery workers with tasks of 60 s through an upgrade from the last release and a node drain; as e2e-crash
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/e2e/celery -c requirements/dev.txt celery
 	$(E2E) e2e-workers-here
+
+e2e-shop: LONG = 1
+e2e-shop: EXTRA_IMAGE = shop
+e2e-shop: sync  ## the Django shop through a deployment of its workers and a restart of its members; as e2e-crash
+	$(E2E) e2e-shop-here
 
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down
@@ -376,7 +382,10 @@ e2e-operations-here:
 
 e2e-workers-here:
 	$(BIN)/python -m tests.e2e.workers --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) --packages build/e2e/celery \
-	  $(if $(NEW_IMAGE),--new-image $(NEW_IMAGE)) $(if $(ONLY),--only '$(ONLY)')
+	  $(if $(OLD_IMAGE),--old-image $(OLD_IMAGE)) $(if $(ONLY),--only '$(ONLY)')
+
+e2e-shop-here:
+	$(BIN)/python -m tests.e2e.django_shop --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
 e2e-crash-here:
 	$(BIN)/python -m tests.e2e.crash_matrix --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')

@@ -40,8 +40,11 @@ _VERSIONED: Final = (
     "docs/tutorials/kubernetes.md",
     "docs/**/install.md",
     "examples/**/*.yaml",
+    "examples/*/Dockerfile",
 )
-_VERSION_IN_TEXT: Final = re.compile(r"(^version: |^appVersion: |\bsybline(?:-operator)?:)\d+\.\d+\.\d+", re.MULTILINE)
+_VERSION_IN_TEXT: Final = re.compile(
+    r"(^version: |^appVersion: |\b(?:sybline(?:-operator)?|django-shop):)\d+\.\d+\.\d+", re.MULTILINE
+)
 
 
 # Annotations that keep the definition, for Helm, Argo CD and Flux. Argo CD heeds Helm's annotation only when an

@@ -1,4 +1,4 @@
-# End-to-end tests on kind: the core for every change, and all scenarios and the crash matrix every night.
+# End-to-end tests on kind: the core for every change, and all scenarios, the crash matrix and the workers every night.
 name: e2e
 on:
   push:
@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) && '["long", "crash"]' || '["core"]') }}
+        suite: ${{ fromJSON(contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) && '["long", "crash", "workers"]' || '["core"]') }}
         kubernetes: [v1.34.11, v1.37.0]  # the oldest and the newest that this release of kind has an image for
         include:
           - kubernetes: v1.34.11
@@ -57,13 +57,13 @@ jobs:
           echo "$GOBIN" >>"$GITHUB_PATH"
       - run: make sync
       - run: make base  # so that the images are tested on what releases are built on
-      - if: matrix.suite != 'core'
+      - if: matrix.suite == 'long' || matrix.suite == 'crash'
         name: Install SeaweedFS, the S3 server of the backup scenarios
         run: |
           "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/s3" --override-channels -c conda-forge seaweedfs
           echo "$RUNNER_TEMP/s3/bin" >>"$GITHUB_PATH"
       - if: matrix.suite == 'core'
-        run: make e2e
+        run: make e2e LIMIT_S=2700  # a private repository's runner has two cores
       - if: matrix.suite == 'long'
         name: Test backups in S3, which the container of the job `test` skips
         run: >-
@@ -71,19 +71,18 @@ jobs:
           tests/integration/test_backup_interference.py
       - if: matrix.suite == 'long'
         run: make e2e LONG=1
-      - if: matrix.suite == 'crash'
-        name: Route to the pods, because the crash matrix runs the operator on this machine
+      - if: matrix.suite == 'crash' || matrix.suite == 'workers'
+        name: Route to the pods, because these suites run the operator on this machine
         run: |
           .venv/bin/python -m tests.e2e.cluster run --keep true
           kubectl --kubeconfig build/e2e/kind-kubeconfig get nodes \
             -o jsonpath='{range .items[*]}{.spec.podCIDR} {.status.addresses[?(@.type=="InternalIP")].address}{"\n"}{end}' |
             while read -r pods node; do sudo ip route replace "$pods" via "$node"; done
+      # KEEP, because the routes would not fit the nodes of a new cluster.
       - if: matrix.suite == 'crash'
-        run: make e2e-crash
-      - if: matrix.suite == 'crash'
-        run: make e2e-tenants
-      - if: matrix.suite == 'crash'
-        run: make e2e-operations
+        run: make e2e-crash e2e-tenants e2e-operations KEEP=1
+      - if: matrix.suite == 'workers'
+        run: make e2e-workers e2e-shop KEEP=1
       - name: Show the report
         if: always() && hashFiles('build/e2e/report.md') != ''
         run: cat build/e2e/report.md >>"$GITHUB_STEP_SUMMARY"

@@ -24,6 +24,8 @@ jobs:
           - test-celery
           - test-celery SETUP=1
           - test-jobs
+          - test-workers
+          - test-flow
           - test-logins
           - test-permissions
           - test-rollback

@@ -24,7 +24,7 @@ from typing import Final, Protocol
 from charts.generate import VERSION
 from tests.e2e import kind
 from tests.e2e.chosen import VARIABLE, is_chosen, use_chosen_cluster
-from tests.e2e.images import ROOT, Images, build, wanted_images
+from tests.e2e.images import EXTRAS, ROOT, Images, build, build_extra, wanted_images
 from tests.e2e.kube import Failed, Json, run
 from tests.e2e.processes import follow, stream
 
@@ -79,6 +79,10 @@ class Source(Protocol):
         """Start it if necessary, and load the images."""
         ...
 
+    def add_image(self, extra: str) -> None:
+        """Build and load one of EXTRAS, after `up`."""
+        ...
+
     def save_logs(self) -> None:
         """Keep what explains a failed run, before `down` deletes it."""
         ...
@@ -104,6 +108,10 @@ class Given:
             os.environ.get("SYBLINE_E2E_OPERATOR_IMAGE", f"sybline-operator:{VERSION}"),
         )
         return Environment(os.environ["KUBECONFIG"], images, audit_log=os.environ.get("SYBLINE_E2E_AUDIT_LOG", ""))
+
+    def add_image(self, extra: str) -> None:
+        """Only name it, because the cluster's owner brings the images."""
+        print(f"e2e: the nodes also need the image {EXTRAS[extra]}", flush=True)
 
     def save_logs(self) -> None:
         """Do nothing, because the cluster keeps them."""
@@ -140,6 +148,10 @@ class Kind:
         load = ["kind", "load", "docker-image", "--name", kind.NAME, *images.both, *images.released]
         stream(load, deadline_s=LOAD_S)
         return Environment(str(self._kubeconfig), images, audit_log=str(STATE / "audit" / kind.AUDIT_LOG))
+
+    def add_image(self, extra: str) -> None:
+        """Build it, and load it into the nodes."""
+        stream(["kind", "load", "docker-image", "--name", kind.NAME, build_extra(extra)], deadline_s=LOAD_S)
 
     def _check_kept(self, node_image: str) -> None:
         if "kind" not in _remembered():
@@ -231,14 +243,24 @@ class Local:
             self._save(images, deadline_s=START_S)
         stream([str(LOCAL / "load-image"), str(_archive(images))], deadline_s=LOAD_S)
 
-    def _save(self, images: Images, *, deadline_s: float) -> None:
-        """Build the images into their archive, which replaces those of other trees."""
+    def add_image(self, extra: str) -> None:
+        """Build it, and load it into the nodes."""
+        self._build(wanted_images(), deadline_s=START_S)
+        with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
+            stream(["docker", "save", "-o", archive.name, build_extra(extra, network="host")], deadline_s=LOAD_S)
+            stream([str(LOCAL / "load-image"), archive.name], deadline_s=LOAD_S)
+
+    def _build(self, images: Images, *, deadline_s: float) -> None:
         stream([str(LOCAL / "base-image"), "3.12"], deadline_s=deadline_s)
         if not _is_listening(_state("engine") / "engine" / "docker.sock"):
             _remember("engine")
         engine = [str(LOCAL / "engine"), "start"]
         os.environ["DOCKER_HOST"] = _last_line(stream(engine, deadline_s=deadline_s))
         build(images, network="host")
+
+    def _save(self, images: Images, *, deadline_s: float) -> None:
+        """Build the images into their archive, which replaces those of other trees."""
+        self._build(images, deadline_s=deadline_s)
         archive = _archive(images)
         if archive.parent.exists():
             shutil.rmtree(archive.parent)
@@ -371,6 +393,8 @@ def _last_line(text: str) -> str:
 def _run(source: Source, arguments: argparse.Namespace) -> int:
     try:
         environment = source.up()
+        if arguments.extra_image:
+            source.add_image(arguments.extra_image)
         print(f"e2e: on {source.text}, {environment.images.broker}", flush=True)
         status = follow(arguments.command, deadline_s=arguments.limit_s, environment=environment.variables)
         if status:
@@ -401,6 +425,7 @@ def main() -> int:
     command = actions.add_parser("run", help="run a command with a cluster, and end what was started")
     command.add_argument("--keep", action="store_true", help="leave it running, for `down`")
     command.add_argument("--limit-s", type=float, default=7_200.0, help="of the command")
+    command.add_argument("--extra-image", choices=EXTRAS, help="also build and load this image")
     command.add_argument("command", nargs="+")
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, _end)

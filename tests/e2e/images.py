@@ -8,6 +8,7 @@ from typing import Final
 from charts.generate import VERSION
 from tests.e2e.kube import Failed, run
 from tests.e2e.processes import stream
+from tests.support.releases import LATEST, installed
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 CONTEXT: Final = (
@@ -20,6 +21,8 @@ CONTEXT: Final = (
     "operator/src/**/*",
 )  # as .dockerignore has it
 DOCKERFILES: Final = {"broker": "broker/Dockerfile", "operator": "operator/Dockerfile"}
+# Only long runs need these: the example, and the broker of the last release.
+EXTRAS: Final = {"shop": f"django-shop:{VERSION}", "release": f"sybline:release-{LATEST}"}
 BUILD_S: Final = 1_200.0  # the first time; later the layers with the requirements exist
 
 
@@ -64,13 +67,23 @@ def build(images: Images, *, network: str = "default") -> None:
     """
     for part, image, released in zip(DOCKERFILES, images.both, images.released, strict=True):
         if not _is_built(image):
-            _build(part, image, network)
+            _build(DOCKERFILES[part], image, network, ROOT)
         run(["docker", "tag", image, released])
 
 
-def _build(part: str, image: str, network: str) -> None:
-    options = ["--quiet", "--network", network, "-f", DOCKERFILES[part], "-t", image]
-    stream(["docker", "build", *options, "."], cwd=ROOT, deadline_s=BUILD_S)
+def build_extra(name: str, *, network: str = "default") -> str:
+    """Build one of EXTRAS, after the images of the tree, and return its name with the tag."""
+    if name == "shop":
+        context, file = ROOT / "examples/django-shop", "Dockerfile"
+    else:
+        context, file = installed(LATEST).source, DOCKERFILES["broker"]
+    _build(file, EXTRAS[name], network, context)
+    return EXTRAS[name]
+
+
+def _build(file: str, image: str, network: str, context: Path) -> None:
+    options = ["--quiet", "--network", network, "-f", file, "-t", image]
+    stream(["docker", "build", *options, "."], cwd=context, deadline_s=BUILD_S)
 
 
 def _is_built(image: str) -> bool:

@@ -45,6 +45,7 @@ OPERATOR_NAMESPACE: Final = "sybline-system"  # as the README has it
 POLICY: Final = "sybline-no-downgrade"
 COMMAND_S: Final = 420.0
 MESSAGES: Final = ["one", "two", "three"]  # what examples/client.yaml publishes
+Step = tuple[str, str]  # A command, and the output that its page shows.
 
 
 def commands(readme: str) -> list[str]:
@@ -63,16 +64,27 @@ def play(kubeconfig: str) -> str:
     return _type_in(found, kubeconfig)
 
 
-def follow_tutorial(kubeconfig: str) -> None:
-    """Run the Kubernetes tutorial. Its last block opens the console."""
+def read_tutorial() -> tuple[list[Step], list[Step], list[Step]]:
+    """Return the Kubernetes tutorial's steps before the console, for the console, and for the shop."""
     blocks = read_blocks(ROOT / "docs/tutorials/kubernetes.md")
-    *steps, console = [each.commands() for each in blocks if each.language in ("sh", "console")]
-    for command, shown in chain.from_iterable(steps):
+    *first, console, shop = [each.commands() for each in blocks if each.language in ("sh", "console")]
+    return list(chain.from_iterable(first)), console, shop
+
+
+def follow_tutorial(kubeconfig: str) -> None:
+    """Run the Kubernetes tutorial, except the shop, which `make e2e-shop` runs."""
+    first, console, _ = read_tutorial()
+    follow_steps(first, kubeconfig)
+    open_console([command for command, _ in console], kubeconfig)
+
+
+def follow_steps(steps: Iterable[Step], kubeconfig: str) -> None:
+    """Run commands, and compare their output."""
+    for command, shown in steps:
         if command.startswith("kubectl get"):  # A status follows a moment later.
             wait_for(f"{command} prints\n{shown}", partial(_prints, command, shown, kubeconfig), deadline_s=SETTLED_S)
         else:
             assert _prints(command, shown, kubeconfig), f"{command} should print\n{shown}"
-    open_console([command for command, _ in console], kubeconfig)
 
 
 def _prints(command: str, shown: str, kubeconfig: str) -> bool:
@@ -142,7 +154,7 @@ def main() -> int:
     create_namespace(here)
     try:
         with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, nothing_forbidden(operator.namespace):
-            kubeconfig = _kubeconfig(Path(directory), here.namespace)
+            kubeconfig = write_kubeconfig(Path(directory), here.namespace)
             printed = play(kubeconfig)
             follow_tutorial(kubeconfig)
         assert printed.splitlines()[-3:] == MESSAGES, printed
@@ -178,7 +190,7 @@ def nothing_forbidden(namespace: str) -> Iterator[None]:
     assert not missing, missing
 
 
-def _kubeconfig(directory: Path, namespace: str) -> str:
+def write_kubeconfig(directory: Path, namespace: str) -> str:
     """Return a copy of the kubeconfig whose current namespace is another one."""
     copy = directory / "kubeconfig"
     copy.write_text(Path(os.environ["KUBECONFIG"]).read_text())

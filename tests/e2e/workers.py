@@ -1,7 +1,7 @@
 """Eight Celery workers run tasks of 60 s over `amqp://` through an upgrade and a node drain: `make e2e-workers`.
 
-They share one user, reach the members through the operator's Service, and always have a backlog. Their pods fetch
-Celery from this machine, and report the start and the end of each task to it.
+The members begin with the last release. The workers share one user, reach the members through the operator's Service,
+and always have a backlog. Their pods fetch Celery from this machine, and report each task's start and end to it.
 """
 
 import io
@@ -17,9 +17,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Final
 
-from charts.generate import VERSION
 from sybline.addresses import format_amqp_url
+from sybline.state_machine.versions import KNOWN
 from tests.e2e.backup_store import host_address
+from tests.e2e.images import EXTRAS
 from tests.e2e.kube import Json, run, wait_for
 from tests.e2e.life import SETTLED_S, Life
 from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
@@ -138,6 +139,7 @@ def build_deployment(life: Life, host_url: str) -> Json:
 def install(life: Life, tasks: Tasks) -> None:
     body = life.resource(3)
     body["spec"] |= {"amqp": {"enabled": True, "drainSeconds": DRAIN_S}}
+    body["spec"]["resources"]["requests"]["cpu"] = "200m"  # Beside busier pods, a starved member fails its probes.
     life.choose_password()
     life.kube.apply(body)
     life.settle(3)
@@ -150,9 +152,12 @@ def install(life: Life, tasks: Tasks) -> None:
 
 def upgrade(life: Life, tasks: Tasks, image: str) -> None:
     before, began_s = set(life.uids().values()), time.monotonic()
+    version = life.status()["stateVersion"]
     life.patch({"image": image})
     wait_for("every pod is another one", lambda: not before & set(life.uids().values()), deadline_s=UPGRADE_S)
     life.settle(3)
+    wait_for("the state version is this tree's", lambda: life.status()["stateVersion"] == KNOWN, deadline_s=SETTLED_S)
+    print(f"the state version went from {version} to {KNOWN}", flush=True)
     tasks.check(began_s)
 
 
@@ -178,16 +183,16 @@ def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
     parser = build_parser(__doc__)
     parser.add_argument("--packages", type=Path, required=True, help="a directory in which Celery is installed")
-    parser.add_argument("--new-image", default=f"sybline:{VERSION}", help="to upgrade to; it must differ from --image")
+    parser.add_argument("--old-image", default=EXTRAS["release"], help="to upgrade from")
     arguments = parser.parse_args()
     with (
         operated_namespaces(arguments.image) as (with_tls, _, _),
         serving_pods(host_address(with_tls.kube), arguments.packages) as tasks,
     ):
-        life = replace(with_tls, tls=False)
+        life = replace(with_tls, tls=False, image=arguments.old_image)
         steps = {
             "install": lambda: install(life, tasks),
-            "upgrade": lambda: upgrade(life, tasks, arguments.new_image),
+            "upgrade": lambda: upgrade(life, tasks, arguments.image),
             "drain": lambda: drain_node(life, tasks),
             "no worker has exited": lambda: check_workers(life),
         }

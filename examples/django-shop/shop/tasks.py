@@ -1,5 +1,6 @@
 """The shop's background jobs."""
 
+import logging
 import random
 import time
 
@@ -8,10 +9,13 @@ from django.conf import settings
 
 from shop.models import Order
 
+log = logging.getLogger(__name__)
+
 
 @shared_task(tenant="merchant")
 def charge(merchant: str, order: int) -> None:
     """Take the payment of an order."""
+    log.info("charging order %s", order)
     time.sleep(1.5 if settings.INCIDENT.exists() else 0.3)
     Order.objects.filter(pk=order).update(is_paid=True)
     send_invoice.delay(order)  # It inherits the tenant.
@@ -31,3 +35,10 @@ def send_invoice(self: Task, order: int) -> None:
 def update_report(merchant: str) -> int:
     """Count a merchant's paid orders, once for a whole burst of them."""
     return Order.objects.filter(merchant=merchant, is_paid=True).count()
+
+
+@shared_task(bind=True)
+def count_unpaid(self: Task) -> None:
+    """Log the number of unpaid orders. Every worker schedules it, and each occurrence runs once."""
+    unpaid = Order.objects.filter(is_paid=False).count()
+    log.info("%s orders are unpaid at %s", unpaid, self.request.get("x-sybline-due"))

@@ -19,7 +19,7 @@ from tests.e2e.life import GONE_S, SETTLED_S, Life, Scenario
 BODY: Final = "a-body-that-no-report-may-have"
 AT_ONCE: Final = 20
 MORE_BYTES_MAX: Final = 40 * 2**20  # What all of them may take in the members' containers.
-# It prints the number of the relays' processes, three for each, and the anonymous memory of all processes but the member.
+# It prints the number of the relays' processes, three for each, and the anonymous memory beside the member's.
 MEASURE: Final = """
 grep -hs '' /proc/[0-9]*/status | awk '
   /^Name:\\t(bash|cat)$/ {count++} /^Pid:/ {pid = $2} /^RssAnon:/ && pid != 1 {sum += $2}

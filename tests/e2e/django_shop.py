@@ -1,0 +1,141 @@
+"""The Django shop takes orders through a deployment of its workers and a restart of its members: `make e2e-shop`.
+
+The Kubernetes tutorial's commands install it. The workers' logs show how often each task ran.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from tests.e2e.installation import ENFORCED
+from tests.e2e.kube import Json, wait_for
+from tests.e2e.life import SETTLED_S, Life
+from tests.e2e.readme import follow_steps, read_tutorial, write_kubeconfig
+from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
+from tests.e2e.workers import UPGRADE_S
+
+WORKER: Final = "shop-worker"
+PERIOD_MS: Final = 10_000  # as in the shop's settings
+# One process, as a web server would be. It keeps a backlog, so that each restart meets running tasks.
+CUSTOMERS: Final = """
+import os, time, django
+django.setup()
+from shop.models import Order
+from shop.orders import place_order
+while not os.path.exists("/database/closed"):
+    if Order.objects.filter(is_paid=False).count() < 8:
+        place_order("bakery")
+    time.sleep(0.1)
+"""
+ORDERS: Final = "from shop.models import Order; print(*Order.objects.filter(is_paid={}).values_list('pk', flat=True))"
+
+
+class Shop:
+    """The running shop, with the logs of all workers that it has had."""
+
+    def __init__(self, life: Life, directory: Path, stack: ExitStack) -> None:
+        self.life, self.kube = life, life.kube
+        self._directory, self._stack = directory, stack
+
+    def install(self) -> None:
+        self.kube.kubectl("label", "namespace", self.kube.namespace, *map("=".join, ENFORCED.items()))
+        follow_steps(read_tutorial()[2], write_kubeconfig(self._directory, self.kube.namespace))
+        self.life.settle(3)
+        self._follow_logs()
+        pod = self.kube.get("deployment", WORKER)["spec"]["template"]["spec"]
+        pod["containers"][0]["command"] = ["python", "-c", CUSTOMERS]
+        about = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "customers"}}
+        self.kube.apply({**about, "spec": {**pod, "restartPolicy": "Never"}})
+        self._await_traffic()
+
+    def deploy_workers(self) -> None:
+        before = {pod["metadata"]["name"] for pod in self._workers()}
+        self.kube.kubectl("rollout", "restart", f"deployment/{WORKER}")
+        wait_for("all workers are new", lambda: not before & self._follow_logs(), deadline_s=UPGRADE_S)
+        self._await_traffic()
+
+    def restart_members(self) -> None:
+        before = set(self.life.uids().values())
+        self.life.patch({"podTemplate": {"env": [{"name": "RESTARTED", "value": "1"}]}})
+        wait_for("all members are new", lambda: not before & set(self.life.uids().values()), deadline_s=UPGRADE_S)
+        self.life.settle(3)
+        self._await_traffic()
+
+    def count_runs(self) -> None:
+        """Close the shop, and check that each order, task and occurrence ran once."""
+        self.kube.kubectl("exec", "customers", "--", "touch", "/database/closed")
+        self.kube.kubectl("wait", "pod/customers", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=100s")
+        wait_for("all orders are paid", lambda: not self._list_orders(is_paid=False), deadline_s=SETTLED_S)
+        orders = self._list_orders(is_paid=True)
+        wait_for(
+            "each order's invoice is sent or has failed",
+            lambda: len(self._count(r"send_invoice\[(\S+)\] (?:succeeded|raised)")) >= len(orders),
+            deadline_s=SETTLED_S,
+        )
+        charged, tasks = self._count(r"charging order (\d+)"), self._count(r"Task (\S+) (?:succeeded|raised)")
+        due = self._count(r"are unpaid at (\d+)")
+        for what, runs in {"orders": charged, "tasks": tasks, "occurrences": due}.items():
+            print(f"{len(runs)} {what} ran {runs.total()} times", flush=True)
+            assert len(runs) == runs.total(), f"repeated {what}: {[each for each, n in runs.items() if n > 1]}"
+        assert charged.keys() == set(orders)
+        assert sum("send_invoice" in each for each in tasks) == len(orders)
+        times = sorted(map(int, due))
+        assert times == list(range(times[0], times[-1] + 1, PERIOD_MS)), f"an occurrence is missing: {times}"
+        restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in self._workers()]
+        assert restarts == [0, 0], restarts
+
+    def _workers(self) -> list[Json]:
+        return list(self.kube.list("pod", f"app={WORKER}"))
+
+    def _follow_logs(self) -> set[str]:
+        """Copy the logs of new workers from now on, because they end with their pods. Return all workers' names."""
+        pods = self._workers()
+        for name in (pod["metadata"]["name"] for pod in pods if pod["status"]["phase"] == "Running"):
+            if not (log := self._directory / f"{name}.log").exists():
+                command = ["kubectl", "-n", self.kube.namespace, "logs", "--follow", name, "--container=worker"]
+                process = subprocess.Popen(command, stdout=self._stack.enter_context(log.open("w")))
+                self._stack.enter_context(process)
+                self._stack.callback(process.kill)
+        return {pod["metadata"]["name"] for pod in pods}
+
+    def _count(self, pattern: str) -> Counter[str]:
+        self._follow_logs()
+        return Counter(each for log in self._directory.glob("*.log") for each in re.findall(pattern, log.read_text()))
+
+    def _await_traffic(self) -> None:
+        def has_grown(pattern: str, least: int) -> bool:
+            return len(self._count(pattern)) >= least
+
+        for pattern, more in (("charging order .*", 20), ("are unpaid at .*", 2)):
+            condition = partial(has_grown, pattern, len(self._count(pattern)) + more)
+            wait_for(f"{more} more lines {pattern!r}", condition, deadline_s=SETTLED_S)
+
+    def _list_orders(self, *, is_paid: bool) -> list[str]:
+        shell = ("django-admin", "shell", "--verbosity=0", "--command", ORDERS.format(is_paid))
+        return self.kube.kubectl("exec", f"deployment/{WORKER}", "--container=worker", "--", *shell).split()
+
+
+def main() -> int:
+    """Run the steps, and return 0 if all succeeded."""
+    arguments = build_parser(__doc__).parse_args()
+    with ExitStack() as stack:
+        life, _, _ = stack.enter_context(operated_namespaces(arguments.image))
+        shop = Shop(replace(life, name="shop"), Path(stack.enter_context(tempfile.TemporaryDirectory())), stack)
+        steps = {
+            "install": shop.install,
+            "deploy the workers": shop.deploy_workers,
+            "restart the members": shop.restart_members,
+            "each ran once": shop.count_runs,
+        }
+        return run_steps(steps, f"install|once|{arguments.only}", life.kube)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
