@@ -167,6 +167,20 @@ def test_command_runs_here_with_local_files_and_input_as_the_administrator(
     assert "needs no login" in run("orders logout").stderr
 
 
+def test_definitions_run_in_the_pod_if_this_machine_lacks_their_packages(run: Run) -> None:
+    *python, program = PLUGIN
+    command = [
+        *python,
+        f"import sys; sys.modules['pysyncobj'] = None; {program}",
+        "orders",
+        "definitions",
+        "apply",
+        "-",
+    ]
+    done = subprocess.run(command, input="text", capture_output=True, text=True, timeout=HANG_S, check=True)
+    assert (done.stdout, "sybline[broker]" in done.stderr) == ("definitions apply -\ntext", True)
+
+
 def test_commands_spare_the_leader_unless_no_other_member_is_ready(run: Run, tmp_path: Path) -> None:
     store_cluster(tmp_path, {}, leader="orders-1")
     for is_ready, chosen in ((False, "orders-1"), (True, "orders-2")):

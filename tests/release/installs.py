@@ -170,7 +170,7 @@ async def test_operator_reconciles_a_cluster(tmp_path, wheel):
     install = Install(tmp_path, wheel, "operator")
     install.run("python", "import_all.py", "sybline_operator")
     assert "usage: kubectl sybline" in install.run("kubectl-sybline", "--help")
-    modules = ("commands.definition_commands", "commands.queues", "top.figures")  # The plugin runs commands itself.
+    modules = ("commands.members", "commands.queues", "top.figures")  # The plugin runs commands itself.
     install.run("python", "-c", "import " + ", ".join(f"sybline.cli.{each}" for each in modules))
     assert "SyblineCluster" in install.run("sybline-operator", "crd")
     cluster = yaml.safe_load((ROOT / "examples/minimal.yaml").read_text())

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -112,7 +113,10 @@ def _run(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int
 
 
 def _run_sybline(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int:
-    if command in _POD_COMMANDS:
+    lacks_packages = command == "definitions" and find_spec("pysyncobj") is None  # Only sybline[broker] has it.
+    if lacks_packages:
+        print("kubectl sybline: without sybline[broker], this runs in a pod and reads its files", file=sys.stderr)
+    if lacks_packages or command in _POD_COMMANDS:
         return cluster.kubectl.attach(cluster.choose_member(), BROKER, [*IN_TURN, "sybline", command, *rest])
     if command in ("login", "logout"):  # They would act on another cluster's saved login.
         raise PluginError(f"the plugin needs no login; for one on this machine, run `sybline {command}`")
