@@ -64,6 +64,8 @@ operations/state-checks.md:
   no-majority-decides: operations/damaged-data.md#no-majority-decides
   evidence: reference/storage.md#evidence
   where-damage-and-repairs-show: operations/damaged-data.md
+operations/storage.md:
+  a-damaged-file: operations/damaged-data.md
 permissions.md:
   what-each-operation-needs: reference/permissions.md#what-each-operation-needs
   actions: reference/permissions.md#actions
