@@ -5,6 +5,7 @@
 administration.md:
   entries: reference/definitions.md#entries
   file-format: reference/definitions.md#file-format
+  dead-letters: dead-letters.md
 amqp.md:
   headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
@@ -45,6 +46,9 @@ operations/backup.md:
   write-once-buckets: reference/backups.md#write-once-buckets
   layout-of-the-store: reference/backups.md#layout-of-the-store
   cost: reference/backups.md#cost
+operations/certificates.md:
+  alerts: operations/monitoring.md#alerts
+  where-certificates-come-from: operations/certificates.md#certificate-sources
 operations/damaged-data.md:
   how-damage-is-found: reference/storage.md#how-damage-is-found
   during-a-repair: operations/damaged-data.md#a-repair-does-not-finish
@@ -58,6 +62,8 @@ operations/earlier-releases.md:
   features-of-each-release: operations/upgrade.md#mixed-releases
 operations/failover.md:
   how-long-planned-changes-take: operations/upgrade.md
+operations/operator.md:
+  alerts: operations/monitoring.md#alerts
 operations/state-checks.md:
   "": operations/damaged-data.md
   a-member-differs-from-the-majority: operations/damaged-data.md#a-member-differs-from-the-majority
