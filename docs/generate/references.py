@@ -10,6 +10,7 @@ import yaml
 
 from docs.generate.commands import describe_commands
 from docs.generate.markdown import DOCS, Link, format_table, read_title
+from docs.generate.methods import describe_methods, describe_short_routes
 from docs.generate.permission_table import list_rows
 from sybline import limits
 from sybline.config.keys import KEYS
@@ -243,6 +244,8 @@ REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "actions": _actions,
     "permissions": _permissions,
     "commands": describe_commands,
+    "methods": describe_methods,
+    "short-routes": describe_short_routes,
     "settings": _settings,
     "metrics": _metrics,
     "limits": _limits,
