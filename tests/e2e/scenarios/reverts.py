@@ -95,8 +95,10 @@ def mistype_store(life: Life) -> None:
         life.patch({"backup": {"s3": s3}})
         request_backup(life, "before")
         backup = await_backup(life, "before")
-        for field, wrong in (("s3.secretName:", {"secretName": "typo"}), ("s3:", {"url": "s3://typo/reverts"})):
+        # SeaweedFS would create a missing bucket that has a valid name.
+        for field, wrong in (("s3.secretName:", {"secretName": "typo"}), ("s3:", {"url": "s3://Ty_po/reverts"})):
             life.patch({"backup": {"s3": wrong}})
+            life.settle(3)  # A reconcile that is under way would start the Job with the previous spec.
             request_backup(life, "typo")
             _await_field(life, f"spec.backup.{field}")
             if "url" in wrong:
