@@ -61,7 +61,10 @@ def _voters(there: Life) -> int:
 
 
 def name_the_cause(life: Life) -> None:
-    """Apply clusters that cannot start: the column STATUS and the condition Ready name what is missing."""
+    """Apply clusters that cannot start: the column STATUS and the condition Ready name what is missing.
+
+    The one with a wrong class starts when that is removed.
+    """
     missing_secret = {"tls": {"mode": "Secret", "secretName": "not-there"}}
     missing_class = {"storage": {"size": "1Gi", "className": "not-there", "retention": {"onDelete": "Delete"}}}
     for name, spec, cause in (
@@ -76,6 +79,9 @@ def name_the_cause(life: Life) -> None:
             )
             ready = next(each for each in there.status()["conditions"] if each["type"] == "Ready")
             assert cause in ready["message"], ready
+            if spec is missing_class:
+                there.patch({"storage": {"className": None}})
+                there.settle(3)
 
 
 def delete_a_claim_in_use(life: Life) -> None:

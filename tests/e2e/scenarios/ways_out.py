@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tests.e2e.crash_workflows import class_of, make_class
-from tests.e2e.declared import Team
+from tests.e2e.declared import Team, administrator
 from tests.e2e.images import ROOT
 from tests.e2e.installation import create_namespace, delete_namespace, upgrade_operator
 from tests.e2e.kube import Kube, run, wait_for
@@ -41,6 +41,8 @@ def reset_and_hibernate(life: Life) -> None:
     life.settle(3)
     assert ids(life) == members
     life.kube.kubectl("delete", "sybq/sleeping")
+    with administrator(life) as admin:
+        wait_for("the queue is deleted", lambda: admin.queue("sleeping") is None, deadline_s=SETTLED_S)
 
 
 def reset(life: Life) -> None:
