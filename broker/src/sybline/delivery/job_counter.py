@@ -3,8 +3,8 @@
 A delivery starts a run. Its ack, nack or reject ends the run.
 """
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
@@ -160,17 +160,13 @@ class JobCounter:
             return
         is_ack, is_reject = type(command) is Ack, isinstance(command, Reject)
         now_s, has_run = self._clock.monotonic_s(), not (isinstance(command, Nack) and command.undelivered)
-        for each in command.ranges:
-            named: Iterable[int] = range(each.position, each.position + each.count)
-            if each.count > len(runs):  # A client may name far more messages than it holds.
-                named = [position for position in runs if position in named]
-            for position in named:
-                if (run := runs.pop(position, None)) is not None:
-                    self._runs -= 1
-                    if has_run:
-                        totals, began_s, acked, nacked, _ = run
-                        totals[acked if is_ack else FAILED if is_reject else nacked] += 1
-                        _observe(totals, RUN, int((now_s - began_s) * 1000))
+        for position in _list_candidates(command.ranges, runs):
+            if (run := runs.pop(position, None)) is not None:
+                self._runs -= 1
+                if has_run:
+                    totals, began_s, acked, nacked, _ = run
+                    totals[acked if is_ack else FAILED if is_reject else nacked] += 1
+                    _observe(totals, RUN, int((now_s - began_s) * 1000))
 
     def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
         """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
@@ -259,3 +255,13 @@ def _observe(totals: list[int], histogram: int, duration_ms: int) -> None:
     totals[at] += 1
     if duration_ms > 0:  # A job may run before its eta, and a member's estimate of log time may be behind.
         totals[at + BUCKETS] += duration_ms
+
+
+def _list_candidates(ranges: Sequence[PositionRange], runs: dict[int, _Run]) -> Iterable[int]:
+    """Return the ids in these sorted ranges. A client may name far more than it holds, and then only those count."""
+    if len(ranges) == 1 and ranges[0].count <= len(runs):
+        return range(ranges[0].position, ranges[0].position + ranges[0].count)
+    if sum([each.count for each in ranges]) <= len(runs):
+        return [position for each in ranges for position in range(each.position, each.position + each.count)]
+    bounds = [bound for each in ranges for bound in (each.position, each.position + each.count)]
+    return [position for position in runs if bisect_right(bounds, position) % 2]

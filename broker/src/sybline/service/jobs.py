@@ -140,7 +140,7 @@ class MessageContent:
             return "" if text == "null" else text  # Spring sets null for an exception without a message.
         body, field = self._parse_body(), place.removeprefix(_BODY)
         value = getattr(body.options if field in _Options.__struct_fields__ else body, field, None)
-        return str(value) if type(value) in (str, int) else ""
+        return str(value) if type(value) is (int if field == "retries" else str) else ""
 
     def _find_framework(self) -> tuple[Framework, str]:
         """Return the message's framework, and the name of the job."""
