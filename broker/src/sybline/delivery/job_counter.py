@@ -15,7 +15,16 @@ from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.rows import Row, Rows
 from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine.commands import Ack, Enqueue, EnqueueFrame, EnqueueMigrated, Nack, Reject, uniform_size_runs
+from sybline.state_machine.commands import (
+    Ack,
+    Enqueue,
+    EnqueueFrame,
+    EnqueueMigrated,
+    Nack,
+    PositionRange,
+    Reject,
+    uniform_size_runs,
+)
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
