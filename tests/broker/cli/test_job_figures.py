@@ -197,6 +197,13 @@ async def test_consumers_and_fetches_over_grpc_are_counted_and_an_expired_lease_
     assert await outcomes(api) == {"consumed": (1, 0, 0, 0), "fetched": (1, 0, 0, 0), "forgotten": (0, 0, 0, 1)}
 
 
+async def test_messages_that_differ_only_in_their_bodies_keep_their_own_names(api, broker):
+    async with api.client() as client:
+        await client.publish_batch([("q", json.dumps({"actor_name": name}).encode()) for name in "aab"])
+        await client.batch_ack("q", [id_ for id_, _ in await client.fetch("q", 3)])
+    assert await outcomes(api) == {"a": (2, 0, 0, 0), "b": (1, 0, 0, 0)}
+
+
 async def test_names_are_those_that_filters_know(api, broker, worker):
     await worker.send(INVOICE * 3)
     await broker.publish("q", b"", {"task": INVOICE})

@@ -9,6 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
@@ -96,33 +98,36 @@ class JobCounter:
     # --- deliveries ---
     def on_sent(self, queue: QueueKey, holder: bytes, rows: Rows) -> None:
         """Start the runs of the messages that a consumer is about to receive."""
-        if (counted := self._machine().counted_queue(queue)) is None:
+        machine = self._machine()
+        if (counted := machine.counted_queue(queue)) is None:
             return
         number, attempts, has_moves = counted
         jobs, runs = self._open_queue(queue, number), self.running.setdefault((queue, holder), {})
-        to_wall = self._machine().log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
+        to_wall = machine.log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
         now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
-        for row in rows.rows:
-            delivery, size = row.delivery, row.size
-            nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
-            for at in range(row.count):
-                position = row.position + at
-                if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
-                    continue
-                name, eta_ms, expires_ms = read_start(row.bodies[at * size : (at + 1) * size], row.headers)
-                totals = (jobs.names.get(name) or self._add_name(jobs, name)).totals
-                ready_ms = to_wall(self._ready_ms(queue, position, row) if has_moves else row.published_ms)
-                wait_ms, began_s = now_ms - ready_ms, now_s
-                if eta_ms > ready_ms:  # Until then, the job neither waits nor runs.
-                    wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
-                if delivery.acquired_count == 1:
-                    _observe(totals, WAIT, wait_ms)
-                if self._runs < _RUNS_MAX:
-                    self._runs += 1
-                    acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
-                    runs[position] = totals, began_s, acked, nacked, delivery.acquired_count
-                else:
-                    totals[UNKNOWN] += 1
+        published_ms, ready_ms = -1, 0
+        for row in rows.rows if len(rows.rows) == rows.messages else _split_rows(rows):
+            position, delivery = row.position, row.delivery
+            if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
+                continue
+            name, eta_ms, expires_ms = read_start(row.bodies, row.headers)
+            totals = (jobs.names.get(name) or self._add_name(jobs, name)).totals
+            if has_moves:
+                ready_ms = to_wall(self._ready_ms(queue, row))
+            elif row.published_ms != published_ms:
+                ready_ms = to_wall(published_ms := row.published_ms)
+            wait_ms, began_s = now_ms - ready_ms, now_s
+            if eta_ms > ready_ms:  # Until then, the job neither waits nor runs.
+                wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
+            if delivery.acquired_count == 1:
+                _observe(totals, WAIT, wait_ms)
+            if self._runs < _RUNS_MAX:
+                self._runs += 1
+                acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
+                nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
+                runs[position] = totals, began_s, acked, nacked, delivery.acquired_count
+            else:
+                totals[UNKNOWN] += 1
 
     def _end_earlier_run(self, runs: dict[int, _Run], position: int, acquired_count: int) -> bool:
         """End the run of an expired lease. Return False if the same delivery is merely sent again."""
@@ -132,9 +137,9 @@ class JobCounter:
         runs.pop(position)[0][UNKNOWN] += 1
         return True
 
-    def _ready_ms(self, queue: QueueKey, position: int, row: Row) -> int:
+    def _ready_ms(self, queue: QueueKey, row: Row) -> int:
         """Return the log time of the publish, or of the end of a delay, a redrive or another move."""
-        if (move := self._machine().last_move(queue, position)) is None:
+        if (move := self._machine().last_move(queue, row.position)) is None:
             return row.published_ms
         index, second = move
         if self._log.is_in_memory(index):  # The state has only the second, which is too coarse for a short wait.
@@ -257,6 +262,14 @@ class JobCounter:
             jobs.names = {
                 name: each for name, each in jobs.names.items() if not each.is_idle or id(each.totals) in busy
             }
+
+
+def _split_rows(rows: Rows) -> Iterator[Row]:
+    """Yield a row for each message. Jobs have ids in their headers, so most rows have only one."""
+    for row in rows.rows:
+        for at in range(row.count):
+            bodies = row.bodies[at * row.size : (at + 1) * row.size]
+            yield structs.replace(row, position=row.position + at, count=1, bodies=bodies)
 
 
 def _observe(totals: list[int], histogram: int, duration_ms: int) -> None:

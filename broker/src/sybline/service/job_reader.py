@@ -12,14 +12,15 @@ from sybline.state_machine.commands import Enqueue, EnqueueFrame
 _RETRY: Final = re.compile(rb'retries(?!I\0\0\0\0|": ?0)')
 # The start of Celery's header `task`, up to the length of a short name, in AMQP's form or in protobuf.
 _TASK: Final = re.compile(rb"\x04task(?:S\0\0\0|\x12)[\x01-\x7f]")
-_TIMES: Final = re.compile(rb"\x03etaS|\x07expiresS")  # These AMQP headers of Celery, unless they are null.
+_ETA, _EXPIRES = b"\x03etaS", b"\x07expiresS"  # These AMQP headers of Celery, unless they are null.
+_JSON_START: Final = ord("{")
 
 
 class FrameworkJobReader:
     """The `JobReader` for the frameworks of `jobs.py`."""
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
-        if (found := _TASK.search(headers)) is not None and not _TIMES.search(headers):
+        if (found := _TASK.search(headers)) is not None and headers.find(_ETA) < 0 and headers.find(_EXPIRES) < 0:
             return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
         if not may_have_name(body, headers):
             return "", 0, 0
@@ -30,7 +31,8 @@ class FrameworkJobReader:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():
             if _RETRY.search(headers):
                 return True
-        return _RETRY.search(command.bodies) is not None
+        bodies = command.bodies
+        return len(bodies) > 0 and bodies[0] == _JSON_START and _RETRY.search(bodies) is not None
 
     def read_retry(self, body: memoryview, headers: bytes) -> str | None:
         content = MessageContent(body, headers, "")

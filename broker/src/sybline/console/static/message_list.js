@@ -141,6 +141,7 @@ function messageRows(queue, message, number, box, actions) {
 function act({ title, kind, applies, text, line, method, result }, { name, vhost }, chosen, done) {
   const ids = chosen.filter(applies).map(({ id }) => id),
     others = chosen.length - ids.length;
+  if (!ids.length) return; // A request without ids would mean all messages.
   ask({
     title: `${title}: ${messages(ids.length)} of ${name}`,
     text: text + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),

@@ -12,7 +12,7 @@ from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.leases import renewal, requeuing, subscriptions
 from sybline.state_machine.queues.structures.moves import COPY
-from sybline.state_machine.reads.results import CountedQueue, DeliveryAllowance, LeaseSupply
+from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
 from sybline.state_machine.replies import AckFailure, Delivery, Reason
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
@@ -144,12 +144,12 @@ class DeliveryReads:
         found = self._state.queues.get(queue)
         return found.holdings[consumer].messages if found is not None and consumer in found.holdings else 0
 
-    def counted_queue(self, queue: QueueKey) -> CountedQueue | None:
-        """Return what job figures need to know of a queue, or None if it has none."""
+    def counted_queue(self, queue: QueueKey) -> tuple[int, int, bool] | None:
+        """Return a queue's number, its attempt limit or 0, and whether messages have moved. None: no job figures."""
         found = self._state.queues.get(queue)
         if found is None or found.options.job_figures != "always":
             return None
-        return CountedQueue(found.number, requeuing.delivery_limit(self._state, found) or 0, len(found.moves) > 0)
+        return found.number, requeuing.delivery_limit(self._state, found) or 0, len(found.moves) > 0
 
     def has_delivered(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has ever delivered a message."""

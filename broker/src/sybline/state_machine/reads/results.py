@@ -32,14 +32,6 @@ class AccessList(NamedTuple):
     consumers: tuple[str, ...]
 
 
-class CountedQueue(NamedTuple):
-    """A queue with job figures."""
-
-    number: int
-    attempts: int  # Its attempt limit, or 0.
-    has_moves: bool  # Some of its messages have moved since their publish.
-
-
 class MessagesInLog(NamedTuple):
     """The messages of a queue whose bodies are in one range of the log."""
 
