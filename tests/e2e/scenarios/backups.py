@@ -6,7 +6,7 @@ from tests.e2e.backup_store import SECRET, await_backup, backup_store, request_b
 from tests.e2e.declared import Team
 from tests.e2e.kube import wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario, reason_in
-from tests.e2e.scenarios.plugin import bind_role
+from tests.e2e.scenarios.using_the_plugin import bind_role
 
 
 def restore_beside(life: Life) -> None:

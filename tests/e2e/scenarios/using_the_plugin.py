@@ -1,4 +1,7 @@
-"""`kubectl sybline`, for a user who has only the chart's roles."""
+"""`kubectl sybline`, for a user who has only the chart's roles.
+
+Its report must have lines of the operator, so this module sorts after others that make a reinstalled operator act.
+"""
 
 import json
 import re
