@@ -91,7 +91,7 @@ async def test_watch_continues_after_a_leader_outage(api: Api) -> None:
         assert queues[0]["name"] == "orders"
     finally:
         watching.kill()
-        await watching.wait()
+        await watching.communicate()
 
 
 async def test_redrive_takes_the_source_queue_name_and_honours_the_count(

@@ -129,7 +129,7 @@ async def test_forked_child_can_publish_and_does_not_block_redelivery_of_its_kil
         assert came == {b"held", b"from the child"}
         assert parent.stdin is not None
         parent.stdin.close()
-        await parent.wait()
+        await parent.communicate()  # The child keeps the pipe open until it exits, and `wait` would leak it.
 
 
 @pytest.mark.parametrize(
