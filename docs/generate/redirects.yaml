@@ -46,6 +46,7 @@ operations/backup.md:
   write-once-buckets: reference/backups.md#write-once-buckets
   layout-of-the-store: reference/backups.md#layout-of-the-store
   cost: reference/backups.md#cost
+  after-a-rollback-of-the-disks: reference/backups.md#after-a-rollback-of-the-disks
 operations/certificates.md:
   alerts: operations/monitoring.md#alerts
   where-certificates-come-from: operations/certificates.md#certificate-sources
@@ -64,6 +65,8 @@ operations/failover.md:
   how-long-planned-changes-take: operations/upgrade.md
 operations/operator.md:
   alerts: operations/monitoring.md#alerts
+operations/redis.md:
+  tls: reference/login.md#sessions-in-redis
 operations/state-checks.md:
   "": operations/damaged-data.md
   a-member-differs-from-the-majority: operations/damaged-data.md#a-member-differs-from-the-majority
@@ -86,10 +89,15 @@ rabbitmq-import.md:
   the-management-api: reference/definitions.md#importing-over-http
 rabbitmq-tools.md:
   tested-versions: management-api.md#tested-tools
+reference/commands.md:
+  profiles: reference/commands.md#sybline-login
 reference/flow-control.md:
   exceptions: reference/flow-control.md#overrides
+  unacked-messages: flow-control.md#unacked-messages
 reference/group-limits.md:
   "": reference/flow-control.md#limits-for-groups
+reference/settings.md:
+  ports-of-development-clusters: reference/commands.md#sybline-dev
 rest.md:
   short-routes: reference/api.md#short-routes
   methods: reference/api.md#methods
@@ -108,13 +116,18 @@ security.md:
   roles-and-permissions-rbac: permissions.md
 sizing.md:
   connections: reference/limits.md#connections
+  large-messages: reference/limits.md#large-messages
 streams.md:
   size: performance.md#size
   speed: performance.md#speed
   size-and-speed: performance.md#streams
+tls.md:
+  verification: reference/tls.md#verification
 tracing.md:
   spans: reference/tracing.md#spans
   rules: reference/tracing.md#headers
+tutorials/kubernetes.md:
+  7-clean-up: tutorials/kubernetes.md#8-clean-up
 unique-jobs.md:
   rabbitmqs-plugin: reference/unique-jobs.md#rabbitmqs-plugin
 virtual-hosts.md:
