@@ -7,6 +7,7 @@ import pytest
 from msgspec import structs
 
 from sybline import limits
+from sybline.delivery import job_counter
 from sybline.errors import NoLeader
 from sybline.state_machine.commands import SetClock
 from sybline.telemetry.job_metrics import render_job_metrics
@@ -299,3 +300,42 @@ async def test_job_defaults_turn_the_figures_on_unless_the_option_says_never(api
         assert (list(listed.queues), list(listed.jobs)) == (queues, [])
     assert "`sybline queues update q --job-figures always`" in (await typed("queues jobs q"))[1]
     assert (await typed("queues jobs misspelt"))[0] == 1
+
+
+async def test_retry_counts_behind_a_body_that_is_not_json(api, broker):
+    retry = json.dumps({"actor_name": "sync", "args": [float("nan")], "options": {"retries": 1}}).encode()
+    async with api.client() as client:
+        await client.publish_batch([("q", b"text"), ("q", retry)])
+    assert await outcomes(api) == {"sync": (0, 1, 0, 0)}
+
+
+async def test_name_with_a_control_character_does_not_repeat_a_series(api, worker):
+    for name in ("a\nb", "a\\nb"):
+        await worker.send(name)
+        await worker.run()
+    page = render_job_metrics(api.server.services.gate.multiplexer.jobs.list_jobs(), {0: ""}).splitlines()
+    assert len(page) == len(set(page))
+
+
+async def test_consumer_that_hoards_jobs_leaves_room_to_count_those_of_others(api, broker, worker, monkeypatch):
+    monkeypatch.setattr(job_counter, "_RUNS_MAX", 10)
+    await worker.send("hoarded", 12)
+    async with api.client() as client:
+        await client.fetch("q", 12)
+        await worker.send("mail")
+        await worker.run("reject")
+        assert (await outcomes(api))["mail"] == (0, 0, 1, 0)
+
+
+async def test_purge_of_a_running_job_leaves_the_other_jobs_of_its_consumer_running(api, broker, worker):
+    await broker.publish("q", b"", {"task": "delayed"}, delay=5)  # Its id differs from its place in the queue.
+    await worker.idle(6)
+    for name in ("purged", "plain"):
+        await worker.send(name)
+    async with api.client() as client:
+        delayed, _, plain = (id_ for id_, _ in await client.fetch("q", 3))
+        request = pb.PurgeQueueRequest(name="q", ids=[list(api.log.machine.peek("q", -1))[1].position], leased=True)
+        await log_in(api, ADMIN).call("Queues.PurgeQueue", request)
+        await read(api)
+        await client.batch_ack("q", [delayed, plain])
+    assert await outcomes(api) == {"delayed": (1, 0, 0, 0), "purged": (0, 0, 0, 1), "plain": (1, 0, 0, 0)}

@@ -44,6 +44,7 @@ from sybline.telemetry.job_counts import (
     JobCounts,
 )
 from sybline.telemetry.job_metrics import OTHERS, CountedJob
+from sybline.util.text import escape_controls
 
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
@@ -121,7 +122,7 @@ class JobCounter:
                 wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
             if delivery.acquired_count == 1:
                 _observe(totals, WAIT, wait_ms)
-            if self._runs < _RUNS_MAX:
+            if self._runs + len(runs) < _RUNS_MAX:  # A consumer takes at most half of the room that others leave.
                 self._runs += 1
                 acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
                 nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
@@ -155,7 +156,7 @@ class JobCounter:
 
     def _add_name(self, jobs: QueueJobs, name: str) -> JobCounts:
         key: str | None = name
-        if len(name) > limits.JOB_NAME_CHARACTERS_MAX or name == OTHERS:
+        if len(name) > limits.JOB_NAME_CHARACTERS_MAX or name == OTHERS or escape_controls(name) != name:
             key = None
         elif len(jobs.names) >= limits.JOB_NAMES_PER_QUEUE_MAX or self._rows >= limits.JOB_NAMES_MAX:
             key, self._is_crowded = None, True
@@ -240,9 +241,8 @@ class JobCounter:
         """End the runs whose leases are gone, and forget the queues without figures. Make room for new names."""
         machine = self._machine()
         for (queue, holder), runs in list(self.running.items()):
-            if len(runs) > (leased := machine.count_leased(queue, holder)):
-                held = {each.position for each in machine.peek(queue, -1, holder)} if leased else set()
-                for position in runs.keys() - held:
+            if len(runs) > machine.count_leased(queue, holder):
+                for position in runs.keys() - machine.leased_positions(queue, holder):
                     runs.pop(position)[0][UNKNOWN] += 1
             if not runs:
                 del self.running[queue, holder]

@@ -31,8 +31,10 @@ class FrameworkJobReader:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():
             if _RETRY.search(headers):
                 return True
-        bodies = command.bodies
-        return len(bodies) > 0 and bodies[0] == _JSON_START and _RETRY.search(bodies) is not None
+        bodies, runs = command.bodies, command.runs
+        if len(bodies) == 0 or (bodies[0] != _JSON_START and len(runs) == runs[0].count == 1):
+            return False
+        return _RETRY.search(bodies) is not None
 
     def read_retry(self, body: memoryview, headers: bytes) -> str | None:
         content = MessageContent(body, headers, "")

@@ -184,7 +184,9 @@ def _decode_json(body: bytes | memoryview) -> _JsonBody:
     except msgspec.ValidationError:
         raise
     except msgspec.DecodeError:  # Python's encoder also writes NaN, Infinity and lone surrogates.
-        text = json.dumps(json.loads(bytes(body), parse_constant=str), ensure_ascii=False)
+        fields = json.loads(bytes(body), parse_constant=str)
+        # Encoding a job's arguments again would take several times as long as parsing them.
+        text = json.dumps({name: fields.get(name) for name in _JsonBody.__struct_fields__}, ensure_ascii=False)
         return _decoder.decode(text.encode(errors="replace"))
 
 

@@ -8,7 +8,6 @@ from sybline.telemetry import job_counts
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
 from sybline.telemetry.job_counts import JobCounts
 from sybline.telemetry.queue_metrics import queue_labels
-from sybline.util.text import escape_controls
 
 CountedJob: TypeAlias = tuple[QueueKey, str | None, JobCounts]  # The name is None for all names beyond the limit.
 OTHERS: Final = "(others)"
@@ -55,7 +54,7 @@ def render_job_metrics(jobs: Iterable[CountedJob], vhosts: Mapping[int, str]) ->
 
 def _label_of(name: str | None) -> str:
     """Prometheus itself sets the label `job`."""
-    return label_text(job_name=OTHERS if name is None else escape_controls(name))
+    return label_text(job_name=OTHERS if name is None else name)
 
 
 def _histogram(totals: Sequence[int], at: int) -> DurationHistogram:

@@ -144,6 +144,16 @@ class DeliveryReads:
         found = self._state.queues.get(queue)
         return found.holdings[consumer].messages if found is not None and consumer in found.holdings else 0
 
+    def leased_positions(self, queue: QueueKey, consumer: bytes) -> Iterator[int]:
+        """Yield the ids of the messages that `count_leased` counts, without visiting those of other consumers."""
+        found = self._state.queues.get(queue)
+        if found is None or consumer not in found.holdings:
+            return
+        for first in found.holdings[consumer].deadlines:
+            span = found.leased.at(first)
+            assert span is not None, "a holding names only leased ranges"
+            yield from map(found.moves.message_id_of, range(first, span.end))
+
     def counted_queue(self, queue: QueueKey) -> tuple[int, int, bool] | None:
         """Return a queue's number, its attempt limit or 0, and whether messages have moved. None: no job figures."""
         found = self._state.queues.get(queue)
