@@ -18,6 +18,9 @@ from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header
 from sybline.state_machine.metadata.unique_rules import as_text, read_flag
 
 SCHEDULE_NAME: Final = SCHEDULE_HEADER.encode()
+# Both headers' names contain this, so that one search of each message rules out both on the fast path.
+KEY_OR_SCHEDULE_HINT: Final = b"edu"
+assert all(KEY_OR_SCHEDULE_HINT in name for name in (UNIQUE_KEY_NAME, SCHEDULE_NAME))
 _PREFIX: Final = b"x-sybline-"
 _TIME: Final = re.compile("(?!.{10}$)[0-9]{1,14}")  # Seconds have ten digits, and microseconds sixteen.
 

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
 from sybline.state_machine.metadata.header_values import COPIES_MARK
-from sybline.state_machine.metadata.occurrences import has_keys_or_schedules
+from sybline.state_machine.metadata.occurrences import KEY_OR_SCHEDULE_HINT
 from sybline.state_machine.metadata.sizes import merge_size_runs
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authenticate, has_session
@@ -151,8 +151,11 @@ class FastPathAppender:
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
             return False
         is_free, rule = True, None
-        if frame is not None and (sets := frame.headers.sets) and (route.is_unique or has_keys_or_schedules(sets)):
-            is_free, rule = self._read_free_key(route, frame)
+        if frame is not None:
+            for stored in frame.headers.sets:
+                if route.is_unique or stored.find(KEY_OR_SCHEDULE_HINT) >= 0:
+                    is_free, rule = self._read_free_key(route, frame)
+                    break
         if not is_free or (
             frame is not None
             and frame.producer
