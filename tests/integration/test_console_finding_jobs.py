@@ -182,6 +182,22 @@ async def test_search_at_the_top_covers_all_queues_and_forgives_while_deleting_s
     await expect(page.get_by_role("status")).to_have_text("Found in 2 of 2 queues.")
 
 
+async def test_exact_search_never_selects_more_than_the_user_meant(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("billing")
+        await broker.publish_many("billing", [b"unknown order 300", b"unknown order 1300"], group="acme")
+    await log_in(page)
+    await search(page, "300")
+    await expect(page.get_by_text("All that match: 1.")).to_be_visible()
+    await page.get_by_role("link", name="billing").click()
+    exact = page.get_by_label("Search messages")
+    await expect(exact).to_have_value("")
+    await exact.fill("unknown tenant: acme")
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_text("Put the text in quotes")).to_be_visible()
+    await expect(page.get_by_role("button", name="Delete matching")).to_be_hidden()
+
+
 async def test_search_says_what_it_may_not_see_and_continues_on_request(page: Page, api: Api) -> None:
     names = [f"mail-{number:02}" for number in range(12)]
     async with connect(api) as broker:

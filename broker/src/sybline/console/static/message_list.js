@@ -1,5 +1,5 @@
 // A table of one queue's messages, with the actions on one row and on the selected rows.
-import { call, mayTry } from "./api.js";
+import { call, mayTry, vhostOf } from "./api.js";
 import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, count, h, messages, pairs, put, setText, table } from "./dom.js";
@@ -143,7 +143,7 @@ function act({ title, kind, applies, text, line, method, result }, { name, vhost
     others = chosen.length - ids.length;
   if (!ids.length) return; // A request without ids would mean all messages.
   ask({
-    title: `${title}: ${messages(ids.length)} of ${name}`,
+    title: `${title}: ${messages(ids.length)} of ${[name, vhostOf({ vhost })].filter(Boolean).join(" in ")}`,
     text: text + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),
     action: title,
     danger: kind === "danger",

@@ -97,6 +97,9 @@ export function toFilter(terms) {
 export function parseFilter(search) {
   const { terms, text } = splitSearch(search),
     filter = { ...toFilter(terms), ...(text && { contains: text }) };
+  // A pasted error such as `unknown tenant: acme` must not select other messages than those with that text.
+  const spaced = [...search.matchAll(TERM)].find(([whole, key]) => key && /^\s*[\w-]+:\s/.test(whole));
+  if (text && spaced) throw new Error(`Put the text in quotes, or remove the space after ${spaced[1]}: for a key.`);
   return Object.keys(filter).length ? filter : null;
 }
 

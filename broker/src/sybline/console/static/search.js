@@ -51,13 +51,17 @@ function planSearch(search) {
     filter: toFilter(own),
     covers: (queue) =>
       (!names.length || names.some((name) => isSame(name, queue.name))) &&
-      (isFailed ? queue.dead_letters > 0 : !isWaiting || queue.origin === null),
+      (isFailed ? queue.origin !== null || queue.dead_letters > 0 : !isWaiting || queue.origin === null),
     keeps: (queue, message) => (isFailed ? hasFailed(queue, message) : !isWaiting || !hasFailed(queue, message)),
+    dropsMatches: (queue) => (isFailed || isWaiting) && queue.origin === null && queue.dead_letters > 0,
   };
 }
 
-/** Return the exact search that comes closest, with the full names of the messages that were found. */
-function toExactSearch({ terms, words }, found) {
+/**
+ * Return the exact search that comes closest, with the full names of the messages that were found.
+ * Return nothing if it could match more, because a user may go on to delete its matches.
+ */
+function toExactSearch({ terms, words, dropsMatches }, queue, found) {
   const common = (field) => (found.every((each) => each[field] === found[0][field]) ? found[0][field] : "");
   const names = { job: common("job"), group: common("group"), id: common("job_id") },
     exact = terms.map(([key, value]) => [key, names[key] || value]),
@@ -69,13 +73,14 @@ function toExactSearch({ terms, words }, found) {
     if (!key) rest.push(word);
     else if (!exact.some(([each]) => each === key)) exact.push([key, names[key]]);
   }
+  if (dropsMatches(queue) || rest.some((word) => /^\p{Nd}+$/u.test(word))) return; // There, 300 is found in 1300.
   return [...exact.map((each) => term(...each)), ...(rest.length ? [quote(rest.join(" "))] : [])].join(" ");
 }
 
 /** Return the search of one queue. Each `step()` makes one call while it `isOpen()`. It calls `resume` for more. */
 function queueSearch(queue, plan, resume) {
   const { name, vhost } = queue,
-    title = h("a", { title: "Open this queue with an exact search, to act on all matches" }, name),
+    title = h("a", name),
     note = h("p"),
     more = button("Show more", () => {
       wanted += PAGE;
@@ -105,7 +110,11 @@ function queueSearch(queue, plan, resume) {
         false;
     }
     list.append(messages);
-    if (found()) title.href = pathOfSearch(name, toExactSearch(plan, list.shown), vhost);
+    if (found()) {
+      const exact = toExactSearch(plan, queue, list.shown);
+      title.href = pathOfSearch(name, exact, vhost);
+      title.title = exact ? "Open this queue with an exact search, to act on all matches" : "Open this queue";
+    }
     setText(note, isComplete ? `All that match: ${count(found())}.` : `The first ${count(found())} that match.`);
     more.hidden = isComplete || found() < wanted;
   }
@@ -206,6 +215,7 @@ export function searchPage(main) {
 
   function start(queue) {
     const search = queueSearch(queue, plan, () => {
+      search.problem = ""; // A failed call is tried again.
       searches.unshift(...searches.splice(searches.indexOf(search), 1));
       run();
     });
