@@ -1,11 +1,12 @@
 """Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
 
     python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N] [--expressions]
-        [--queues N] [--prefetch N…] [--sequential] [--bulk] [--job-figures]
+        [--queues N] [--prefetch N…] [--sequential] [--bulk | --latency] [--job-figures]
 
 The three clusters run at the same time on one core, so that a change in that core's speed hits all of them. Each gets a
 fleet that saturates it, on the other cores. A fixed rate tells nothing here: each cluster gets the same CPU time.
 All have TLS, and the other virtual host has limits. With --bulk, two clusters compare their rates in the bulk rows.
+With --latency, two clusters take short turns on all cores, under the whole fleet at the manual's fixed rates.
 """
 
 import argparse
@@ -16,6 +17,7 @@ import tempfile
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import ExitStack, aclosing
+from itertools import product
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -40,6 +42,9 @@ FLEET = ("-publishers=60", f"-consumers={CONSUMERS}")  # Three of these are abou
 # Narrow ones, because `.*` needs no search. They match the fleet's queues and exchanges.
 EXPRESSIONS = {"configure": r"^\w+-\d+-\d+$", "write": r"^amq\.(default|fanout)$", "read": r"^(?!amq\.).*-\d+$"}
 CALL_S = 30.0
+QUEUES_MAX = 50
+RATES = (100, 1_000)
+TURNS = ((OLD, DEFAULT), (DEFAULT, OLD))  # A steady drift of the machine's speed cancels out.
 Figures = Mapping[str, Mapping[str, float]]  # of one run, by side
 
 
@@ -96,18 +101,19 @@ async def _clusters(
     installing.install_python_clients(tell)
     from tests.bench.peers.sybline_amqp import SyblineAmqp
 
+    member_cores, client_cores = (cores, cores) if arguments.latency else (cores[:1], cores[1:] or cores)
     for series in range(arguments.series):
         first = series % len(sides)  # so that no side always starts first
         for protocol, make in (("gRPC", Sybline), ("AMQP", SyblineAmqp)):
             order = (*sides[first:], *sides[:first])
             brokers = {side: make(python, arguments.commit if side == OLD else None) for side in order}
             with ExitStack() as stack:
-                os.sched_setaffinity(0, cores[:1])  # Child processes inherit it.
+                os.sched_setaffinity(0, member_cores)  # Child processes inherit it.
                 for broker in brokers.values():
                     data = stack.enter_context(tempfile.TemporaryDirectory(dir=setup.directory))
                     stack.callback(broker.stop)
                     await broker.start(Path(data), setup.tls)
-                os.sched_setaffinity(0, cores[1:] or cores)
+                os.sched_setaffinity(0, client_cores)
                 tell(f"series {series + 1}: {protocol}")
                 yield protocol, brokers
 
@@ -116,7 +122,8 @@ async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list
     """Return the fleet's runs of each protocol."""
     assert setup.seconds is not None
     results = defaultdict(list)
-    loads = {f"prefetch {each}": (f"-queues={arguments.queues}", f"-prefetch={each}") for each in arguments.prefetch}
+    spread = f"-queues={arguments.queues}", f"-consumers={max(CONSUMERS, arguments.queues)}"
+    loads = {f"prefetch {each}": (*spread, f"-prefetch={each}") for each in arguments.prefetch}
     if arguments.job_figures:
         loads = {title: (*flags, "-job=shop.tasks.send_invoice") for title, flags in loads.items()}
     if arguments.sequential:
@@ -150,6 +157,26 @@ async def compare_bulk(arguments: argparse.Namespace, setup: Setup, report: Repo
                     runs = {side: tasks.create_task(scenario.measure(each, setup)) for side, each in brokers.items()}
                 for row, rate in runs[DEFAULT].result().items():
                     ratios[protocol, row.title].append(rate / runs[OLD].result()[row])
+    _write_ratios(report, ratios)
+
+
+async def compare_latency(arguments: argparse.Namespace, setup: Setup, report: Report) -> None:
+    """Write the commit's latency and CPU time divided by this tree's in the adjacent turn: above 1 is faster."""
+    ratios = defaultdict(list)
+    async with aclosing(_clusters(arguments, setup, (OLD, DEFAULT))) as clusters:
+        async for protocol, brokers in clusters:
+            await asyncio.gather(*(fleet.run_flow(each, setup, 1.0, *FLEET) for each in brokers.values()))  # Warm up.
+            for rate, turns in product(RATES, TURNS):
+                runs = {
+                    side: await fleet.run_flow(brokers[side], setup, setup.seconds, f"-rate={rate}") for side in turns
+                }
+                for name in ("received_p50_ms", "received_p99_ms", "members_us"):
+                    tell(f"{rate}/s, {name}: {OLD} {runs[OLD][name]:.1f}, this tree {runs[DEFAULT][name]:.1f}")
+                    ratios[protocol, f"{rate:,}/s offered, {name}"].append(runs[OLD][name] / runs[DEFAULT][name])
+    _write_ratios(report, ratios)
+
+
+def _write_ratios(report: Report, ratios: Mapping[tuple[str, str], Sequence[float]]) -> None:
     report.table("", "", "ratio")
     for titles, values in ratios.items():
         report.row(*titles, _with_range(values))
@@ -175,23 +202,27 @@ def main() -> int:
         prog="python -m tests.bench.peers.paired", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("commit", type=commit)
-    parser.add_argument("--seconds", type=seconds, help="of each run (default: 10, or 2 with --bulk)")
+    parser.add_argument("--seconds", type=seconds, help="of each run (default: 10, or 2 with --bulk and --latency)")
     parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
     parser.add_argument("--expressions", action="store_true", help="this tree's user has RabbitMQ's permissions")
-    parser.add_argument("--queues", type=integer_parser(1, CONSUMERS), default=1, help="of the fleet (default: 1)")
+    parser.add_argument("--queues", type=integer_parser(1, QUEUES_MAX), default=1, help="of the fleet (default: 1)")
     parser.add_argument(
         "--prefetch", type=integer_parser(1, PREFETCH), nargs="+", default=[10], help="of the fleet (default: 10)"
     )
     parser.add_argument("--sequential", action="store_true", help="also measure one publish at a time")
     parser.add_argument("--job-figures", action="store_true", help="turn them on in this tree's default vhost")
-    parser.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")
+    rows = parser.add_mutually_exclusive_group()
+    rows.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")
+    rows.add_argument("--latency", action="store_true", help="measure the fleet's rows with a fixed rate instead")
     arguments = parser.parse_args()
     prepare_process()
     with tempfile.TemporaryDirectory(prefix="sybline-bench-") as directory:
-        each_s = arguments.seconds or (2.0 if arguments.bulk else 10.0)
+        each_s = arguments.seconds or (2.0 if arguments.bulk or arguments.latency else 10.0)
         setup = Setup(Path(directory), installing.build_go_programs(tell), each_s)
         if arguments.bulk:
             asyncio.run(compare_bulk(arguments, setup, Report(say)))
+        elif arguments.latency:
+            asyncio.run(compare_latency(arguments, setup, Report(say)))
         else:
             write(Report(say), asyncio.run(measure(arguments, setup)))
     return 0
