@@ -14,7 +14,7 @@ from docs.generate.methods import describe_methods, describe_short_routes
 from docs.generate.permission_table import list_rows
 from sybline import limits
 from sybline.config.keys import KEYS
-from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
+from sybline.queue_options import FIELDS, Duration, Limit, Number, OneOf, QueueField
 from sybline.state_machine.accounts.roles import built_in_roles
 from sybline.state_machine.permissions import actions
 from sybline_operator.metrics import Metrics
@@ -159,7 +159,7 @@ def _default_of(option: QueueField) -> str:
         return (
             f"the setting `{option.setting_name}`, initially {f'{option.default:,}' if option.default else 'no limit'}"
         )
-    return option.format_value(option.default) or "none"
+    return option.format_value(option.default) or (option.off if isinstance(option, OneOf) else "none")
 
 
 def _notes_on(option: QueueField) -> str:

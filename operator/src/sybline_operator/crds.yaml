@@ -2701,7 +2701,7 @@ spec:
                 type: boolean
               dropUnroutableDeadLetters:
                 description: Drops a dead letter whose exchange or routing key leads to no queue. By default, it stays in
-                  this queue until it has a route, and later dead letters wait behind it.
+                  this queue until it has a route, and later ones with its key wait too.
                 type: boolean
               expires:
                 description: Deletes the queue and its messages after this long without a consumer, fetch or declaration;

@@ -197,7 +197,7 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
     )
     drop_unroutable_dead_letters: bool | None = field(
         "Drops a dead letter whose exchange or routing key leads to no queue. By default, it stays in this queue "
-        "until it has a route, and later dead letters wait behind it.",
+        "until it has a route, and later ones with its key wait too.",
         None,
     )
     expires: DurationText | None = field(
