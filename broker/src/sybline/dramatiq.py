@@ -39,7 +39,7 @@ class JobMiddleware(Middleware):  # type: ignore[misc]  # dramatiq is not checke
     before_nack = before_ack
 
 
-class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]
+class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not checked
     """Replaces dramatiq's `RabbitmqBroker`, and takes the same arguments. Confirms are on by default."""
 
     def __init__(self, *, confirm_delivery: bool = True, **options: Any) -> None:

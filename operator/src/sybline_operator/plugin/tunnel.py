@@ -130,7 +130,7 @@ class Tunnel:
         self._relays.discard(relay)
 
     def _listen(self) -> str:
-        server = ThreadingTCPServer(("127.0.0.1", 0), lambda client, *_: self._serve(client))  # type: ignore[arg-type]
+        server = ThreadingTCPServer(("127.0.0.1", 0), lambda client, *_: self._serve(client))  # type: ignore[arg-type]  # any callable can be the handler
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, daemon=True).start()
         return f"127.0.0.1:{server.server_address[1]}"
