@@ -182,16 +182,24 @@ async def test_search_at_the_top_covers_all_queues_and_forgives_while_deleting_s
     await expect(page.get_by_role("status")).to_have_text("Found in 2 of 2 queues.")
 
 
-async def test_exact_search_never_selects_more_than_the_user_meant(page: Page, api: Api) -> None:
+@pytest.mark.parametrize(
+    ("wide", "matches", "closest"),
+    [("300", 1, ""), ('"tenant:acme"', 1, '"tenant:acme"'), ("unknown tenant: acme", 2, "")],
+)
+async def test_exact_search_never_selects_more_than_the_user_meant(
+    page: Page, api: Api, wide, matches, closest
+) -> None:
     async with connect(api) as broker:
         await broker.create_queue("billing")
-        await broker.publish_many("billing", [b"unknown order 300", b"unknown order 1300"], group="acme")
+        await broker.publish_many(
+            "billing", [b"unknown order 300", b"unknown order 1300", b"tenant:acme"], group="acme"
+        )
     await log_in(page)
-    await search(page, "300")
-    await expect(page.get_by_text("All that match: 1.")).to_be_visible()
+    await search(page, wide)
+    await expect(page.get_by_text(f"All that match: {matches}.")).to_be_visible()
     await page.get_by_role("link", name="billing").click()
     exact = page.get_by_label("Search messages")
-    await expect(exact).to_have_value("")
+    await expect(exact).to_have_value(closest)
     await exact.fill("unknown tenant: acme")
     await page.keyboard.press("Enter")
     await expect(page.get_by_text("Put the text in quotes")).to_be_visible()

@@ -53,7 +53,10 @@ function unquote(text) {
 /** Return the key that a written one stands for. */
 export const keyOf = (written) => (Object.hasOwn(SYNONYMS, written) ? SYNONYMS[written] : written);
 
-/** Return the parts of a search: its `terms` as [key, value], and the other `text`, also as `words`. */
+/**
+ * Return the parts of a search: its `terms` as [key, value], and the other `text`, also as `words`.
+ * A `doubtfulKey` may be part of a pasted error, as in `unknown tenant: acme`.
+ */
 export function splitSearch(search) {
   const terms = [];
   function take(whole, key, value) {
@@ -62,8 +65,10 @@ export function splitSearch(search) {
     terms.push([keyOf(key), unquote(value)]);
     return "";
   }
-  const text = search.replaceAll(TERM, take).trim();
-  return { terms, text: unquote(text), words: (text.match(WORD) ?? []).map(unquote).filter(Boolean) };
+  const text = search.replaceAll(TERM, take).trim(),
+    words = (text.match(WORD) ?? []).map(unquote).filter(Boolean),
+    spaced = [...search.matchAll(TERM)].find(([whole, key]) => key && /^\s*[\w-]+:\s/.test(whole));
+  return { terms, text: unquote(text), words, doubtfulKey: text && spaced?.[1] };
 }
 
 function toStates(value) {
@@ -95,11 +100,9 @@ export function toFilter(terms) {
 
 /** Return the MessageFilter that an exact search means, or null if it has no condition. Other words are one text. */
 export function parseFilter(search) {
-  const { terms, text } = splitSearch(search),
+  const { terms, text, doubtfulKey } = splitSearch(search),
     filter = { ...toFilter(terms), ...(text && { contains: text }) };
-  // A pasted error such as `unknown tenant: acme` must not select other messages than those with that text.
-  const spaced = [...search.matchAll(TERM)].find(([whole, key]) => key && /^\s*[\w-]+:\s/.test(whole));
-  if (text && spaced) throw new Error(`Put the text in quotes, or remove the space after ${spaced[1]}: for a key.`);
+  if (doubtfulKey) throw new Error(`Put the text in quotes, or remove the space after ${doubtfulKey}: for a key.`);
   return Object.keys(filter).length ? filter : null;
 }
 

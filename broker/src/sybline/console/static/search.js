@@ -36,7 +36,7 @@ export async function listFilledQueues() {
 
 /** Return what a search asks for: fields of FindMessages, the queues that it `covers`, and the matches it `keeps`. */
 function planSearch(search) {
-  const { terms, text, words: split } = splitSearch(search),
+  const { terms, text, words: split, doubtfulKey } = splitSearch(search),
     words = split.length > WORDS_MAX ? [text] : split, // Such as a pasted error.
     valuesOf = (wanted) => terms.flatMap(([key, value]) => (key === wanted ? [value] : [])),
     own = terms.filter((each) => !choosesQueues(each));
@@ -47,6 +47,7 @@ function planSearch(search) {
   return {
     terms: own,
     words,
+    doubtfulKey,
     names,
     filter: toFilter(own),
     covers: (queue) =>
@@ -61,7 +62,8 @@ function planSearch(search) {
  * Return the exact search that comes closest, with the full names of the messages that were found.
  * Return nothing if it could match more, because a user may go on to delete its matches.
  */
-function toExactSearch({ terms, words, dropsMatches }, queue, found) {
+function toExactSearch({ terms, words, doubtfulKey, dropsMatches }, queue, found) {
+  if (doubtfulKey || dropsMatches(queue)) return;
   const common = (field) => (found.every((each) => each[field] === found[0][field]) ? found[0][field] : "");
   const names = { job: common("job"), group: common("group"), id: common("job_id") },
     exact = terms.map(([key, value]) => [key, names[key] || value]),
@@ -73,8 +75,10 @@ function toExactSearch({ terms, words, dropsMatches }, queue, found) {
     if (!key) rest.push(word);
     else if (!exact.some(([each]) => each === key)) exact.push([key, names[key]]);
   }
-  if (dropsMatches(queue) || rest.some((word) => /^\p{Nd}+$/u.test(word))) return; // There, 300 is found in 1300.
-  return [...exact.map((each) => term(...each)), ...(rest.length ? [quote(rest.join(" "))] : [])].join(" ");
+  if (rest.some((word) => /^\p{Nd}+$/u.test(word))) return; // There, 300 is found in 1300.
+  const text = rest.join(" "),
+    quoted = text.includes(":") ? JSON.stringify(text) : quote(text); // Without quotes, it could be read as a key.
+  return [...exact.map((each) => term(...each)), ...(text ? [quoted] : [])].join(" ");
 }
 
 /** Return the search of one queue. Each `step()` makes one call while it `isOpen()`. It calls `resume` for more. */
