@@ -315,6 +315,14 @@ async def test_name_with_a_control_character_does_not_repeat_a_series(api, worke
         await worker.run()
     page = render_job_metrics(api.server.services.gate.multiplexer.jobs.list_jobs(), {0: ""}).splitlines()
     assert len(page) == len(set(page))
+    assert any("(others)" in line for line in page)
+
+
+@pytest.mark.parametrize("before", [{"meta": {"task": "inner"}}, {"kind": "task", "name-with-18-bytes": "x"}])
+async def test_only_the_top_level_header_names_the_job(api, worker, before):
+    await publish(worker.channel, "q", b"[]", headers={**before, "task": "outer"})
+    await worker.run()
+    assert list(await outcomes(api)) == ["outer"]
 
 
 async def test_consumer_that_hoards_jobs_leaves_room_to_count_those_of_others(api, broker, worker, monkeypatch):

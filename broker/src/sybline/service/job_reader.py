@@ -11,7 +11,8 @@ from sybline.state_machine.commands import Enqueue, EnqueueFrame
 # Celery gives each task the header `retries`, which is 0 in AMQP's form or in JSON. taskiq's label is `_retries`.
 _RETRY: Final = re.compile(rb'retries(?!I\0\0\0\0|": ?0)')
 # The start of Celery's header `task`, up to the length of a short name, in AMQP's form or in protobuf.
-_TASK: Final = re.compile(rb"\x04task(?:S\0\0\0|\x12)[\x01-\x7f]")
+_TASK: Final = re.compile(rb"\x04task(?:S\0\0\0|(?<=\x0a\x04task)\x12)[\x01-\x7f]")
+_TABLE: Final = b"F\0"  # The start of a nested AMQP table, which may have its own `task`.
 _ETA, _EXPIRES = b"\x03etaS", b"\x07expiresS"  # These AMQP headers of Celery, unless they are null.
 _JSON_START: Final = ord("{")
 
@@ -20,7 +21,12 @@ class FrameworkJobReader:
     """The `JobReader` for the frameworks of `jobs.py`."""
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
-        if (found := _TASK.search(headers)) is not None and headers.find(_ETA) < 0 and headers.find(_EXPIRES) < 0:
+        if (
+            (found := _TASK.search(headers)) is not None
+            and headers.find(_TABLE, 0, found.start()) < 0
+            and headers.find(_ETA) < 0
+            and headers.find(_EXPIRES) < 0
+        ):
             return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
         if not may_have_name(body, headers):
             return "", 0, 0
