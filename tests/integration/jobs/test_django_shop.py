@@ -37,9 +37,12 @@ async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_con
             _, last = [await asyncio.to_thread(shop.stdout.readline) for _ in range(2)]
             await asyncio.to_thread(subprocess.run, last.decode().partition("run: ")[2], shell=True, check=True)
             await find_the_incident(f"http://127.0.0.1:{ports['console']}")
+            children = subprocess.check_output(["pgrep", "-P", str(shop.pid)], text=True).split()
         finally:
             shop.terminate()
         assert await asyncio.to_thread(shop.wait, HANG_S) == 0
+    assert len(children) == 3, "the broker and two workers"
+    assert not [pid for pid in children if Path("/proc", pid).exists()], "they outlive their data"
 
 
 async def find_the_incident(console: str) -> None:
