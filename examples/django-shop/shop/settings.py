@@ -6,6 +6,7 @@ from pathlib import Path
 
 INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"]}}
+DATABASES["default"]["OPTIONS"] = {"timeout": 60}  # All processes take turns to write.
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INCIDENT = Path(os.environ["SHOP_DATABASE"]).with_name("incident")  # While this file exists, two tasks misbehave.
 
