@@ -31,9 +31,13 @@ class Own(celery.schedules.schedule):
     def is_due(self, last_run_at):
         return super().is_due(last_run_at)
 
+class Again(celery.schedules.schedule):
+    def is_due(self, last_run_at):
+        return (self.now() - last_run_at).days > 0 or os.path.exists("due-again"), 1
+
 from django_celery_beat.models import PeriodicTask
 stock = PeriodicTask.schedule.fget  # The package itself stores only Celery's own classes.
-PeriodicTask.schedule = property(lambda task: Own(1) if task.name.startswith("own") else stock(task))
+PeriodicTask.schedule = property(lambda task: {"own": Own(1), "own one-off": Again(1)}.get(task.name) or stock(task))
 if __name__ == "__main__":
     from datetime import timedelta
     from django.core.management import call_command
@@ -47,7 +51,7 @@ if __name__ == "__main__":
         "clocked": {"clocked": ClockedSchedule.objects.create(clocked_time=now()), "one_off": True},
         "one-off": {"interval": second, "one_off": True},
         "own": {"interval": second},
-        "own one-off": {"interval": second, "one_off": True},
+        "own one-off": {"interval": second, "one_off": True, "last_run_at": now() - timedelta(2)},
         "expired": {"interval": second, "expires": now()},
         "tomorrow": {"interval": second, "start_time": now() + timedelta(1)},
         "yearly": {"crontab": CrontabSchedule.objects.create(
@@ -67,6 +71,20 @@ def steps_s(beats, schedule):
     return {later - earlier for earlier, later in pairwise(beats.dues_s(schedule))}
 
 
+async def wait_for_overtaken(beats, *periods_s):
+    """A new scheduler sends the latest occurrence, and an older one may still owe those before it."""
+    await wait_for(
+        lambda: all(max(steps_s(beats, f"every {each}"), default=0) == each for each in periods_s),
+        what="overtaken occurrences",
+    )
+
+
+def read_enabled_of_those_that_ran(path):
+    with closing(sqlite3.connect(path, timeout=HANG_S)) as database:
+        ran = database.execute("SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL")
+        return dict(ran)
+
+
 async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_are_killed(tmp_path):
     print(f"seed {SEED}")
     rng, schemes = random.Random(SEED), ("amqp", "amqp", "sybline")
@@ -83,7 +101,7 @@ async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_
             beats.cluster[leader].kill()
             await wait_for_runs(beats, 1)
             await beats.cluster.restart(leader)
-        await wait_for(lambda: max(steps_s(beats, "every 1")) == 1, what="overtaken occurrences")
+            await wait_for_overtaken(beats, 1, 3)
         print(f"{sum(map(len, beats.seen.values()))} occurrences through {ROUNDS} failovers")
         assert (steps_s(beats, "every 1"), steps_s(beats, "every 3")) == ({1}, {3})
     assert not list(tmp_path.glob("celerybeat*"))
@@ -94,7 +112,12 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
         beats.start()
         beats.start()
+        ran = {"every 1": 1, "clocked": 0, "one-off": 0, "own": 1, "own one-off": 0}
+        await wait_for(lambda: read_enabled_of_those_that_ran(tmp_path / "db") == ran, what="the rows", poll_s=0.5)
+        (tmp_path / "due-again").touch()
+        await wait_for_runs(beats, 3)
         await wait_for(lambda: min(len(beats.seen["every 1"]), len(beats.seen["own"])) >= 4, what="runs", poll_s=0.1)
+        await wait_for_overtaken(beats, 1)
         assert min(steps_s(beats, "own")) > 0.99
         assert steps_s(beats, "every 1") == {1}
         assert {name: len(each) for name, each in beats.seen.items() if name not in ("every 1", "own")} == {
@@ -104,6 +127,3 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         }
         listed = await ask(beats.cluster.addresses[0], "Queues.ListSchedules", ListSchedulesRequest())
         assert (listed.schedules[-1].name, listed.schedules[-1].next_run_at_ms % 86_400_000) == ("yearly", 0)
-    with closing(sqlite3.connect(tmp_path / "db")) as database:
-        ran = database.execute("SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL")
-        assert dict(ran) == {"every 1": 1, "clocked": 0, "one-off": 0, "own": 1, "own one-off": 0}

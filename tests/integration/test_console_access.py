@@ -30,6 +30,7 @@ async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
         await show(page, "queue")
         await page.get_by_role("button", name="Purge").click()
         faults += await find_faults(page, "dialog")
+        await page.close()  # Its polls could time out while this process runs the jobs.
         async with serving_amqp() as amqp, serve_console(amqp.api) as other:
             await run_jobs(amqp, minutes=4)
             page = await open_page(browser, other)

@@ -60,7 +60,7 @@ class Reader(ExitStack):
 
     def start_worker(self) -> None:
         log = self.enter_context(self._log.open("a"))
-        shell = ["bash", "-c", f"{self._export}; exec {self._working} --concurrency 2"]
+        shell = ["bash", "-c", f"{self._export}; exec {self._working} --concurrency 1"]  # So it logs in order.
         worker = subprocess.Popen(shell, stdout=log, stderr=log, start_new_session=True, **self._options)
         self.enter_context(worker)
         self.callback(os.killpg, worker.pid, signal.SIGKILL)

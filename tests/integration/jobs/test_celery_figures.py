@@ -8,7 +8,7 @@ import pytest
 import sybline
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import ask
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, STEADY, Cluster
 from tests.support.job_apps import JobApp
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -19,7 +19,7 @@ WORKER = "celery -A timed_app worker -c 2 --without-mingle --without-gossip --wi
 
 @pytest.mark.parametrize("scheme", ["amqp", "sybline"] if "JOBS_PYTHON" in os.environ else ["amqp"])
 async def test_counts_are_exact_across_a_failover(tmp_path, scheme):
-    with Cluster(tmp_path / "cluster", members=3, amqp=True) as cluster:
+    with Cluster(tmp_path / "cluster", members=3, amqp=True, settings=STEADY) as cluster:
         leader = await cluster.start_and_wait()
         serving, asked = (each for each in cluster.members if each != leader)
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster[serving].address}"

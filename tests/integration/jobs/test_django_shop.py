@@ -63,4 +63,13 @@ async def find_the_incident(console: str) -> None:
         charge = page.get_by_role("row", name="shop.tasks.charge")
         await expect(charge.get_by_role("cell").nth(5)).to_have_text(re.compile(r"^(1\.[3-9]|[2-9]\.\d|\d\d\.\d) s"))
         await charge.get_by_role("link", name="Running").click()
-        await expect(page.locator("button.body").first).to_have_text(re.compile(r"charge\('\w+', \d+\)"))
+
+        async def find_running() -> list[str]:
+            """A search sees one moment, in which all workers may have other tasks."""
+            await page.get_by_text(re.compile("All that match|No message matches")).first.wait_for()
+            if not (calls := await page.locator("button.body").all_text_contents()):
+                await page.get_by_label("Search messages").press("Enter")
+            return calls
+
+        calls = await wait_until(find_running, what="a charge runs", poll_s=0.5)
+        assert re.search(r"charge\('\w+', \d+\)", calls[0])
