@@ -24,7 +24,8 @@ def start(stack: ExitStack, *command: str, **options: Any) -> subprocess.Popen[b
     here = Path(__file__).parent
     process = subprocess.Popen([sys.executable, "-m", *command], cwd=here, start_new_session=True, **options)
     stack.enter_context(process)
-    stack.callback(process.wait)  # After Ctrl-C, leaving a `Popen` waits only a quarter of a second.
+    stack.callback(process.kill)  # These run in reverse order.
+    stack.callback(process.wait, 60)  # After Ctrl-C, leaving a `Popen` waits only a quarter of a second.
     stack.callback(process.terminate)
     return process
 
