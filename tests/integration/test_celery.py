@@ -16,7 +16,7 @@ from urllib.parse import quote
 import pytest
 
 import sybline
-from sybline.celery.results import is_result_queue
+from sybline.celery.transport.results import is_result_queue
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.filter_model import call_as
@@ -292,7 +292,7 @@ async def test_a_task_that_is_revoked_while_it_is_scheduled_does_not_run(local: 
     worker = local.start_worker("one", "-P", "solo", "--without-mingle")
     await local.is_ready("one")
     program = """
-from sybline.celery import countdowns
+from sybline.celery.transport import countdowns
 countdowns.HELD_S = 0
 app.control.revoke(work.apply_async(["cancelled"], countdown=1).id, reply=True, limit=1, timeout=60)
 work.apply_async(["other"], countdown=1)

@@ -9,7 +9,7 @@ import pytest
 from kombu import Producer, Queue
 
 from sybline import BrokerError
-from sybline.celery import countdowns
+from sybline.celery.transport import countdowns
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.queue_options import FIELDS
 from sybline.service import scans

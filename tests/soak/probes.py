@@ -16,7 +16,7 @@ import pika
 import pytest
 
 import sybline
-from sybline.celery.declarations import TEMPORARY
+from sybline.celery.transport.declarations import TEMPORARY
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, streams_pb2
 from tests.soak import programs, timers
 from tests.support.client import Client

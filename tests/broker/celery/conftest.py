@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.celery import notices
+from sybline.celery.transport import notices
 
 
 @pytest.fixture(autouse=True)

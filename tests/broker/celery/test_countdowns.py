@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
 
-from sybline.celery import countdowns
+from sybline.celery.transport import countdowns
 from tests.broker.celery.kombu_programs import DAY_S, advance, info, receive, until, use
 from tests.support.api_server import Api
 from tests.support.waiting import HANG_S

@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from sybline.celery.inbox import Inbox
-from sybline.celery.leases import Lease, Subscription
+from sybline.celery.transport.inbox import Inbox
+from sybline.celery.transport.leases import Lease, Subscription
 
 
 def lease(*, is_lost: bool = False) -> Mock:

@@ -8,7 +8,7 @@ import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue, binding
 from kombu.exceptions import ChannelError, InconsistencyError
 
-from sybline.celery import countdowns
+from sybline.celery.transport import countdowns
 from sybline.errors import MembersTooOld
 from sybline.state_machine import versions
 from tests.broker.celery.kombu_programs import advance, info, receive, use

@@ -17,8 +17,8 @@ from celery import Celery, chord
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
 from sybline.celery import setup
-from sybline.celery.application import StartChecks
-from sybline.celery.consuming import JobQueues
+from sybline.celery.application.consuming import JobQueues
+from sybline.celery.application.installation import StartChecks
 from sybline.dramatiq import SyblineBroker
 from sybline.job_options import JobOptions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
 
-from sybline.celery import declarations, results
+from sybline.celery.transport import declarations, results
 from sybline.client.errors import PublishError
 from sybline.delivery import consumers
 from tests.broker.celery.kombu_programs import DAY_S, advance, info, receive, until, use

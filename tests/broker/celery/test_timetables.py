@@ -9,7 +9,7 @@ from celery import Celery
 from celery.schedules import crontab
 from cronsim import CronSim
 
-from sybline.celery.timetables import Interval, timetable_of
+from sybline.celery.beat.timetables import Interval, timetable_of
 
 # Santiago changes at midnight, and Lord Howe by half an hour.
 ZONES = ("Europe/Berlin", "America/New_York", "America/Santiago", "Australia/Lord_Howe", "Asia/Kathmandu")

@@ -1,10 +1,7 @@
 """Sybline for Celery, with the extra `sybline[celery]`.
 
-`setup` works over both transports. It is in `application.py`, with `sending.py` for senders, `consuming.py` for
-workers, and `links.py` for what differs between the transports.
-
-The other modules are the transport `sybline://`. `transport.py` is its entry point for kombu, Celery's messaging
-library, and `worker.py` adapts Celery's worker where the transport interface has no hook.
+`application/` has `setup`, `beat/` its scheduler, and `transport/` the transport `sybline://`. The first two work over
+both transports; `links.py` has what differs between those.
 """
 
 from typing import Any
@@ -18,6 +15,7 @@ def setup(app: Any) -> None:
     Raises:
         RuntimeError: the application's tasks have already read its settings.
     """
-    from sybline.celery.application import set_up  # Every program with kombu imports this package; see `scheme.py`.
+    # Every program with kombu imports this package; see `scheme.py`.
+    from sybline.celery.application.installation import set_up
 
     set_up(app)

@@ -20,10 +20,10 @@ from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps, signals
 from kombu.exceptions import ContentDisallowed, DecodeError
 
-from sybline.celery.channel import SyblineChannel
 from sybline.celery.envelope import MALFORMED
 from sybline.celery.events import EventBatching
-from sybline.celery.leases import Lease
+from sybline.celery.transport.channel import SyblineChannel
+from sybline.celery.transport.leases import Lease
 from sybline.util.error_texts import describe_error
 
 # Pools that call `accept_callback` and then the task, in one thread of the worker's process.

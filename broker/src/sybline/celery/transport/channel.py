@@ -14,14 +14,14 @@ from kombu.transport import virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils.uuid import uuid
 
-from sybline.celery import countdowns, results
-from sybline.celery.arguments import read_queue_arguments
-from sybline.celery.declarations import Declarations, KombuDeclaration
 from sybline.celery.envelope import read_message
-from sybline.celery.fetching import FetchedMessage, fetch
-from sybline.celery.leases import Lease, Subscription
-from sybline.celery.routing import binding_of
-from sybline.celery.sharing import SharedBroker
+from sybline.celery.transport import countdowns, results
+from sybline.celery.transport.arguments import read_queue_arguments
+from sybline.celery.transport.declarations import Declarations, KombuDeclaration
+from sybline.celery.transport.fetching import FetchedMessage, fetch
+from sybline.celery.transport.leases import Lease, Subscription
+from sybline.celery.transport.routing import binding_of
+from sybline.celery.transport.sharing import SharedBroker
 from sybline.client.blocking import BlockingBroker, BlockingMessage
 from sybline.client.consumer import PREFETCH_MAX
 from sybline.client.errors import BrokerError, UnavailableError

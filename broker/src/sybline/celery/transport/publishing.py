@@ -12,13 +12,13 @@ from kombu.exceptions import InconsistencyError
 from kombu.utils.json import dumps
 
 from sybline.amqp_codec.properties import UNIQUE_RULE_HEADERS
-from sybline.celery import countdowns
-from sybline.celery.arguments import read_properties
-from sybline.celery.declarations import TEMPORARY, Declarations
 from sybline.celery.envelope import ETA_HEADER
-from sybline.celery.notices import log_once
-from sybline.celery.results import is_result_queue
-from sybline.celery.routing import Destination, destinations_of
+from sybline.celery.transport import countdowns
+from sybline.celery.transport.arguments import read_properties
+from sybline.celery.transport.declarations import TEMPORARY, Declarations
+from sybline.celery.transport.notices import log_once
+from sybline.celery.transport.results import is_result_queue
+from sybline.celery.transport.routing import Destination, destinations_of
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped

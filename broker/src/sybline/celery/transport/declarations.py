@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sybline import limits
-from sybline.celery import countdowns, results
-from sybline.celery.notices import log_once
-from sybline.celery.routing import Destination
+from sybline.celery.transport import countdowns, results
+from sybline.celery.transport.notices import log_once
+from sybline.celery.transport.routing import Destination
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
 from sybline.queue_options import FEATURE_FIELDS

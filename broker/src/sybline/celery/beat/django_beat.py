@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from celery.utils.time import maybe_make_aware
 
-from sybline.celery.beat import Scheduler
-from sybline.celery.timetables import Between, Once, Timetable, timetable_of
+from sybline.celery.beat.scheduler import Scheduler
+from sybline.celery.beat.timetables import Between, Once, Timetable, timetable_of
 
 _CLOCKED_HORIZON: Final = timedelta(minutes=15)  # The entries are read again every five minutes.
 _NEVER: Final = Between(Once(0), 0, 0)

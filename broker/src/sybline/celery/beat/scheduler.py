@@ -17,11 +17,11 @@ from celery.utils.time import maybe_make_aware
 from kombu.common import ignore_errors
 
 from sybline import limits
-from sybline.celery.beat_last_run import LastRun
-from sybline.celery.beat_sending import PUBLISH_OPTIONS, TIMEOUT_S, ClusterClock, announce
+from sybline.celery.application.sending import TaskSender
+from sybline.celery.beat.last_run import LastRun
+from sybline.celery.beat.sending import PUBLISH_OPTIONS, TIMEOUT_S, ClusterClock, announce
+from sybline.celery.beat.timetables import Once, Timetable, timetable_of
 from sybline.celery.links import link_of
-from sybline.celery.sending import TaskSender
-from sybline.celery.timetables import Once, Timetable, timetable_of
 from sybline.clock import Clock, SystemClock
 from sybline.schedule_headers import (
     CATCH_UP_HEADER,

@@ -13,7 +13,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.celery.leases import Subscription
+from sybline.celery.transport.leases import Subscription
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
 

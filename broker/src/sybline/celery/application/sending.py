@@ -24,9 +24,9 @@ from sybline.amqp_codec.properties import (
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
+from sybline.celery.application.task_options import options_of
 from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S
 from sybline.celery.links import AmqpLink, BrokerLink, link_of
-from sybline.celery.task_options import options_of
 from sybline.job_options import OPTION_NAMES, JobOptions, is_next_run, to_delay_ms
 from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from sybline.celery.leases import Lease, Subscription
+from sybline.celery.transport.leases import Lease, Subscription
 from sybline.client.blocking import BlockingMessage
 from sybline.client.errors import AccessError, BrokerError, ClosedError
 

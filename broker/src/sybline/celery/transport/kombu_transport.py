@@ -9,13 +9,13 @@ from kombu.transport import virtual
 
 import sybline.celery.scheme  # a failover resolves the scheme, also if `broker_transport` names this class
 from sybline.addresses import CLIENT_PORT
-from sybline.celery import urls
-from sybline.celery.channel import SyblineChannel
-from sybline.celery.declarations import Declarations
 from sybline.celery.envelope import EXPIRY_GRACE_S
-from sybline.celery.grpc_link import GrpcLink
-from sybline.celery.publishing import Publisher
-from sybline.celery.sharing import SharedBroker
+from sybline.celery.transport import urls
+from sybline.celery.transport.channel import SyblineChannel
+from sybline.celery.transport.declarations import Declarations
+from sybline.celery.transport.grpc_link import GrpcLink
+from sybline.celery.transport.publishing import Publisher
+from sybline.celery.transport.sharing import SharedBroker
 from sybline.client import environment
 from sybline.client.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.blocking import BlockingBroker
@@ -27,7 +27,7 @@ TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader
 
 urls.patch_kombu_url_parser()
 if find_spec("celery") is not None:
-    from sybline.celery.worker import patch_workers_on_init
+    from sybline.celery.transport.worker import patch_workers_on_init
 
     patch_workers_on_init()
 

@@ -14,7 +14,7 @@ from time import monotonic
 from typing import Final
 
 from sybline.addresses import host_and_port
-from sybline.celery.inbox import Inbox
+from sybline.celery.transport.inbox import Inbox
 from sybline.client import forks
 from sybline.client.access import Access
 from sybline.client.blocking import BlockingBroker

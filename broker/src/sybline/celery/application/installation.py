@@ -7,11 +7,11 @@ from typing import Any, Final
 from celery import Celery, bootsteps, signals
 from celery.result import ResultBase
 
-from sybline.celery.consuming import DEAD_LETTER, JobQueues, ack_setting
+from sybline.celery.application.consuming import DEAD_LETTER, JobQueues, ack_setting
+from sybline.celery.application.sending import TaskSender
+from sybline.celery.application.task_options import options_of
 from sybline.celery.events import EventBatching
 from sybline.celery.links import link_of
-from sybline.celery.sending import TaskSender
-from sybline.celery.task_options import options_of
 
 DEFAULTS: Final[dict[str, Any]] = {
     "task_acks_late": True,
@@ -43,7 +43,7 @@ def set_up(app: Any) -> None:
 
 
 def _on_beat_init(sender: Any, **_: Any) -> None:
-    from sybline.celery.django_beat import adapt_scheduler
+    from sybline.celery.beat.django_beat import adapt_scheduler
 
     if isinstance(sender.app.send_task, TaskSender):
         adapt_scheduler(sender)

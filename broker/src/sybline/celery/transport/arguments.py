@@ -9,7 +9,7 @@ from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RULE_HEADERS
-from sybline.celery.notices import log_once
+from sybline.celery.transport.notices import log_once
 from sybline.client.publish_options import PublishKeywords
 from sybline.queue_options.advice import unit_warnings
 from sybline.queue_options.flow_keys import (

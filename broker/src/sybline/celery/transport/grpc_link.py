@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
-from sybline.celery.fetching import call
-from sybline.celery.leases import Lease
+from sybline.celery.transport.fetching import call
+from sybline.celery.transport.leases import Lease
 from sybline.client.declarations import JOBS_SINCE
 from sybline.job_support import TOO_OLD, UnsupportedBrokerError
 from sybline.v1 import admin_pb2, queues_pb2
