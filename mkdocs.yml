@@ -206,6 +206,7 @@ nav:
       - internals/releasing.md
       - Decisions: adr/0000-how-we-decide.md
   - Releases:
+      - releases/0.9.0.md
       - releases/0.8.0.md
       - releases/0.7.0.md
       - releases/0.6.0.md

@@ -14,7 +14,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 8  # The newest version that this program knows.
+KNOWN: Final = 9  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
 # to this one and replays its log.
@@ -128,6 +128,8 @@ CHANGED_JOBS: Final = 8  # Commands cancel a job by its key, free a key, and end
 LONG_DELAYS: Final = 8  # A publish can be delayed by two years (F-1).
 PRIORITIES_IN_GROUPS: Final = 8  # A group with several slots delivers its highest priority first (F-17).
 KEYS_FREED_BEFORE_ACKS: Final = 8  # A transaction frees unique keys before its publishes, and acks after them (O-6).
+
+# --- release 0.9.0 ---
 
 
 def unsupported_version_message(version: int) -> str:
