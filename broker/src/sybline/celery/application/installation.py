@@ -7,6 +7,7 @@ from typing import Any, Final
 from celery import Celery, bootsteps, signals
 from celery.result import ResultBase
 
+from sybline.celery import patches
 from sybline.celery.application.consuming import DEAD_LETTER, JobQueues, ack_setting
 from sybline.celery.application.sending import TaskSender
 from sybline.celery.application.task_options import options_of
@@ -32,11 +33,12 @@ def set_up(app: Any) -> None:
         return
     if app.finalized:
         raise RuntimeError("call sybline.celery.setup(app) right after Celery(…), before a task reads the settings")
+    patches.check("sender")
     app.on_after_configure.connect(_replace_defaults, weak=False)
     if app.configured:
         _replace_defaults(app.conf)
-    ResultBase.is_duplicate = False  # Also for the results of eager mode.
-    app.send_task = TaskSender(app)
+    patches.IS_DUPLICATE.apply(ResultBase, False)
+    patches.SEND_TASK.apply(app, TaskSender(app))
     app.steps["worker"].add(StartChecks)
     app.steps["consumer"] |= {JobQueues, EventBatching}
     signals.beat_init.connect(_on_beat_init)

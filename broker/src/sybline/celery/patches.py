@@ -1,0 +1,93 @@
+"""Every attribute of Celery or its libraries that `setup` replaces, and why no signal, bootstep or class can do that.
+
+Code replaces an attribute only through an entry of this module, and a replacement calls the original. `check` runs at
+the start, so that a release of Celery which has changed one of them stops there, and not in the middle of a task.
+"""
+
+import inspect
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Final, Literal
+
+import celery
+from celery.utils.imports import symbol_by_name
+
+Role = Literal["sender", "worker", "beat"]  # Every process is a sender.
+
+
+@dataclass(frozen=True)
+class Patch:
+    """An attribute that is replaced on a class, or on some of its instances."""
+
+    role: Role
+    owner: str  # The class, as `module:name`.
+    attribute: str
+    reason: str
+    parameters: tuple[str, ...] = ()  # Those that the replacement reads by name.
+    since: tuple[int, int] = (0, 0)  # The first release of Celery that has it.
+    is_added: bool = False  # The class has no such attribute of its own.
+
+    @property
+    def is_needed(self) -> bool:
+        return bool(celery.VERSION[:2] >= self.since)
+
+    def apply(self, target: Any, value: Any) -> None:
+        """Replace the attribute on the class or an instance."""
+        setattr(target, self.attribute, value)
+
+    @contextmanager
+    def applied(self, target: Any, value: Any) -> Iterator[None]:
+        """Replace the attribute for the time of a block."""
+        original = getattr(target, self.attribute)
+        self.apply(target, value)
+        try:
+            yield
+        finally:
+            self.apply(target, original)
+
+    def fits(self) -> bool:
+        """Return whether the installed class has the attribute, with its parameters."""
+        try:
+            owner = symbol_by_name(self.owner)
+            original: Any = None if self.is_added else getattr(owner, self.attribute)
+        except (ImportError, AttributeError):
+            return False
+        found = inspect.signature(original).parameters if self.parameters else {}
+        is_wrapped = any(each.kind is each.VAR_POSITIONAL for each in found.values())  # A tracer has hidden the names.
+        return is_wrapped or all(name in found for name in self.parameters)
+
+
+def list_patches() -> list[Patch]:
+    """Return the entries of this module."""
+    return [each for each in globals().values() if isinstance(each, Patch)]
+
+
+def check(role: Role) -> None:
+    """Raise RuntimeError if an attribute that this kind of process replaces has changed."""
+    for each in list_patches():
+        if each.role == role and each.is_needed and not each.fits():
+            raise RuntimeError(
+                f"sybline.celery.setup does not work with Celery {celery.__version__} and its libraries, because "
+                f"{each.owner}.{each.attribute} has changed; install the versions that sybline[celery] requires"
+            )
+
+
+# --- senders ---
+SEND_TASK: Final = Patch(
+    "sender",
+    "celery:Celery",
+    "send_task",
+    "A receiver of `before_task_publish` can neither reject a call nor change its result.",
+)
+IS_DUPLICATE: Final = Patch(
+    "sender",
+    "celery.result:ResultBase",
+    "is_duplicate",
+    "Eager mode and groups create results from fixed classes.",
+    is_added=True,
+)
+
+# --- schedulers ---
+
+# --- workers ---
