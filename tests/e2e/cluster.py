@@ -1,8 +1,8 @@
 """`python -m tests.e2e.cluster`: finds or starts a Kubernetes for the tests, with the images of this tree on its nodes.
 
-In this order: the one that SYBLINE_E2E_KUBECONFIG names, whose owner brings the images; kind; the optional cluster that
-../shared/cluster makes of this machine. KUBECONFIG is never used. A cluster that was started here is ended here, unless
-it is to be kept.
+In this order: the one that SYBLINE_E2E_KUBECONFIG names, whose owner brings the images; kind; the one that the scripts
+in SYBLINE_E2E_CLUSTER_SCRIPTS make of this machine. KUBECONFIG is never used. A cluster that was started here is ended
+here, unless it is to be kept.
 """
 
 import argparse
@@ -28,7 +28,7 @@ from tests.e2e.images import EXTRAS, ROOT, Images, build, build_extra, wanted_im
 from tests.e2e.kube import Failed, Json, run
 from tests.e2e.processes import follow, stream
 
-LOCAL: Final = ROOT.parent / "shared" / "cluster"
+SCRIPTS: Final = "SYBLINE_E2E_CLUSTER_SCRIPTS"
 STATE: Final = ROOT / "build" / "e2e"
 START_S: Final = 600.0
 COLD_START_S: Final = 2_700.0  # Kubernetes itself is fetched or built
@@ -181,9 +181,10 @@ class Kind:
 
 
 class Local:
-    """The cluster without a container engine that ../shared/cluster makes of this machine; needs root."""
+    """The cluster without a container engine that the scripts make of this machine; needs root."""
 
-    text = "../shared/cluster"
+    def __init__(self) -> None:
+        self.text = os.environ.get(SCRIPTS, "")
 
     def prepare(self) -> None:
         """Build Kubernetes and the archive of the images, which `up` would otherwise do. Nothing keeps running.
@@ -207,13 +208,13 @@ class Local:
             print(
                 "e2e: Kubernetes is built first: 4 minutes on two cores with micromamba, otherwise 20, once", flush=True
             )
-            stream([str(LOCAL / "build")], deadline_s=COLD_START_S)
+            stream([script("build")], deadline_s=COLD_START_S)
 
     def up(self) -> Environment:
         """Start it, and the engine that builds the images, unless they run."""
         self._build_kubernetes()
         kubeconfig = _last_line(self.start())
-        programs = _last_line(stream([str(LOCAL / "build")], deadline_s=START_S))
+        programs = _last_line(stream([script("build")], deadline_s=START_S))
         # For the commands here; the test run gets its own copy.
         os.environ.update(KUBECONFIG=kubeconfig, PATH=f"{programs}:{os.environ['PATH']}")
         images = wanted_images()
@@ -227,7 +228,7 @@ class Local:
 
         containerd 1.6 sometimes deletes an image that is imported just after its start ("blob not found").
         """
-        start = [str(LOCAL / "up")]
+        start = [script("up")]
         if (_state("cluster") / "kubeconfig").exists():  # Someone else started it, so it is never stopped here.
             return stream(start, deadline_s=START_S)
         _remember("cluster")
@@ -235,26 +236,26 @@ class Local:
             return stream(start, deadline_s=START_S)
         except Failed as error:
             print(f"e2e: {error}; once more, from nothing", file=sys.stderr, flush=True)
-        stream([str(LOCAL / "down")], deadline_s=STOP_S)
+        stream([script("down")], deadline_s=STOP_S)
         return stream(start, deadline_s=START_S)
 
     def _bring(self, images: Images) -> None:
         if not _archive(images).exists():
             self._save(images, deadline_s=START_S)
-        stream([str(LOCAL / "load-image"), str(_archive(images))], deadline_s=LOAD_S)
+        stream([script("load-image"), str(_archive(images))], deadline_s=LOAD_S)
 
     def add_image(self, extra: str) -> None:
         """Build it, and load it into the nodes."""
         self._build(wanted_images(), deadline_s=START_S)
         with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
             stream(["docker", "save", "-o", archive.name, build_extra(extra, network="host")], deadline_s=LOAD_S)
-            stream([str(LOCAL / "load-image"), archive.name], deadline_s=LOAD_S)
+            stream([script("load-image"), archive.name], deadline_s=LOAD_S)
 
     def _build(self, images: Images, *, deadline_s: float) -> None:
-        stream([str(LOCAL / "base-image"), "3.12"], deadline_s=deadline_s)
+        stream([script("base-image"), "3.12"], deadline_s=deadline_s)
         if not _is_listening(_state("engine") / "engine" / "docker.sock"):
             _remember("engine")
-        engine = [str(LOCAL / "engine"), "start"]
+        engine = [script("engine"), "start"]
         os.environ["DOCKER_HOST"] = _last_line(stream(engine, deadline_s=deadline_s))
         build(images, network="host")
 
@@ -271,14 +272,14 @@ class Local:
 
     def _stop_engine(self) -> None:
         if "engine" in _remembered():
-            stream([str(LOCAL / "engine"), "stop"], deadline_s=STOP_S)
+            stream([script("engine"), "stop"], deadline_s=STOP_S)
             _forget("engine")
 
     def down(self) -> None:
         """End the cluster if it was started here. Its programs stay in its cache."""
         self._stop_engine()
         if "cluster" in _remembered():
-            stream([str(LOCAL / "down")], deadline_s=STOP_S)
+            stream([script("down")], deadline_s=STOP_S)
             _forget("cluster")
 
     def save_logs(self) -> None:
@@ -294,9 +295,18 @@ def find() -> Source | None:
         return Given()
     if not _lacking_for_kind():
         return Kind()
-    if (LOCAL / "up").exists():
+    if os.environ.get(SCRIPTS):
+        script("up")
         return Local()
     return None
+
+
+def script(name: str) -> str:
+    """Return the path of one of the cluster's scripts, or raise Failed."""
+    folder = os.environ.get(SCRIPTS, "")
+    if not (folder and (ROOT / folder / name).exists()):
+        raise Failed(f"{SCRIPTS} is {folder!r}, but must name a folder with the script `{name}`")
+    return str(ROOT / folder / name)
 
 
 def _archive(images: Images) -> Path:
@@ -321,7 +331,7 @@ def _lacking(programs: Iterable[str]) -> list[str]:
 def _lacking_for_kind() -> list[str]:
     """Return what this machine lacks to run the tests on kind."""
     lacking = _lacking(("docker", "kind", *CLIENTS))
-    only_builds = str(_state("engine")) in os.environ.get("DOCKER_HOST", "")  # the engine of ../shared/cluster
+    only_builds = str(_state("engine")) in os.environ.get("DOCKER_HOST", "")  # the scripts' engine
     if "docker" not in lacking and (only_builds or not _succeeds(["docker", "info"])):
         lacking.append("a Docker engine that runs containers")
     return lacking
@@ -343,14 +353,14 @@ def _succeeds(command: list[str]) -> bool:
 
 
 def _state(part: str) -> Path:
-    """Return where a part of ../shared/cluster keeps what it runs with."""
+    """Return where a part of the scripts' cluster keeps what it runs with."""
     chosen = os.environ.get(f"SYBLINE_{part.upper()}_STATE")
     base = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
     return Path(chosen) if chosen else base / f"sybline-{part}"
 
 
 def _programs() -> Path | None:
-    """Return where the programs of ../shared/cluster are; None: they are not built yet."""
+    """Return where the programs of the scripts' cluster are; None: they are not built yet."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "sybline-cluster"
     built = [found.parent for found in sorted(cache.glob("v*/tools.made-from"))]
     built = [version / "bin" for version in built if (version / "kubernetes.made-from").exists()]
@@ -420,7 +430,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.e2e.cluster", allow_abbrev=False)
     actions = parser.add_subparsers(dest="action", required=True)
     actions.add_parser("find", help="say which cluster it would be")
-    actions.add_parser("prepare", help="build ahead what `run` needs for ../shared/cluster")
+    actions.add_parser("prepare", help=f"build ahead what `run` needs with {SCRIPTS}")
     actions.add_parser("down", help="end what an earlier run left")
     command = actions.add_parser("run", help="run a command with a cluster, and end what was started")
     command.add_argument("--keep", action="store_true", help="leave it running, for `down`")

@@ -1,6 +1,6 @@
 """The operator from the working tree as a process of this machine, for one namespace of a real Kubernetes cluster.
 
-This machine must reach the pods' addresses, as it does with ../shared/cluster. The operator has the rights of
+This machine must reach the pods' addresses, for which kind needs routes. The operator has the rights of
 KUBECONFIG. The tests of the installed chart check the rights of its own account.
 """
 

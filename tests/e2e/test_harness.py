@@ -30,7 +30,7 @@ def bare(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> pytest.MonkeyPatch:
     monkeypatch.delenv(chosen.VARIABLE, raising=False)
     chosen.use_chosen_cluster.cache_clear()
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(cluster, "LOCAL", tmp_path / "nowhere")
+    monkeypatch.setenv(cluster.SCRIPTS, "")
     return monkeypatch
 
 
@@ -107,7 +107,7 @@ def test_a_cluster_that_was_running_before_is_not_stopped(bare: pytest.MonkeyPat
     program(tmp_path, "up", 0)
     program(tmp_path, "down", 1)
     (tmp_path / "kubeconfig").touch()
-    bare.setattr(cluster, "LOCAL", tmp_path)
+    bare.setenv(cluster.SCRIPTS, str(tmp_path))
     bare.setattr(cluster, "STATE", tmp_path / "state")
     bare.setenv("SYBLINE_CLUSTER_STATE", str(tmp_path))
     cluster.Local().start()
@@ -118,7 +118,7 @@ def test_local_cluster_is_used_if_docker_is_unavailable(bare: pytest.MonkeyPatch
     for name in KIND_NEEDS:
         program(tmp_path, name, int(name == "docker"))
     program(tmp_path, "up", 0)
-    bare.setattr(cluster, "LOCAL", tmp_path)
+    bare.setenv(cluster.SCRIPTS, str(tmp_path))
     assert isinstance(cluster.find(), cluster.Local)
 
 
@@ -130,7 +130,7 @@ def test_failed_cluster_start_is_retried_once_from_scratch(
         script = f"#!/bin/sh\necho {name} >>{calls}\necho kubeconfig\n[ {status.format(calls)} ]\n"
         (tmp_path / name).write_text(script)
         (tmp_path / name).chmod(0o755)
-    monkeypatch.setattr(cluster, "LOCAL", tmp_path)
+    monkeypatch.setenv(cluster.SCRIPTS, str(tmp_path))
     monkeypatch.setattr(cluster, "STATE", tmp_path / "state")
     monkeypatch.setenv("SYBLINE_CLUSTER_STATE", str(tmp_path / "nothing"))
     assert cluster.Local().start() == "kubeconfig\n"
@@ -143,7 +143,7 @@ def test_leftover_cluster_is_stopped_even_if_another_provider_is_selected(
 ) -> None:
     for name in (*KIND_NEEDS, "down"):
         program(tmp_path, name, 0)
-    bare.setattr(cluster, "LOCAL", tmp_path)
+    bare.setenv(cluster.SCRIPTS, str(tmp_path))
     bare.setattr(cluster, "STATE", tmp_path)
     (tmp_path / "started").write_text("cluster")
     assert isinstance(cluster.find(), cluster.Kind)

@@ -28,12 +28,11 @@ def calls_of(action: str, directory: Path, monkeypatch: pytest.MonkeyPatch, *, f
     for name in PROGRAMS:
         (directory / name).write_text(SCRIPT)
         (directory / name).chmod(0o755)
-    monkeypatch.setattr(cluster, "LOCAL", directory)
     monkeypatch.setattr(cluster, "STATE", directory / "state")
     monkeypatch.setattr(cluster, "wanted_images", lambda: Images("sybline:e2e-1", "sybline-operator:e2e-1"))
     calls = directory / "calls"
     calls.write_text("")
-    places = dict.fromkeys(("PATH", "XDG_STATE_HOME", "XDG_CACHE_HOME"), str(directory))
+    places = dict.fromkeys(("PATH", "XDG_STATE_HOME", "XDG_CACHE_HOME", cluster.SCRIPTS), str(directory))
     with mock.patch.dict(os.environ, {**places, "CALLS": str(calls), "FAILING": failing}, clear=True):
         getattr(cluster.Local(), action)()
     return calls.read_text().splitlines()

@@ -1,21 +1,21 @@
 """Nodes: one is drained, one is lost for good, and the operator does nothing unsafe while a member is away."""
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 import grpc
 
+from tests.e2e.cluster import SCRIPTS, script
 from tests.e2e.installation import RELEASE
 from tests.e2e.kube import Kube, Unsupported, run, wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario
 from tests.e2e.measure import OPERATOR_LABEL
 from tests.e2e.scenarios.disks import claims, ids, reason_of
 
-TEST_CLUSTER: Final = Path(__file__).parents[3].parent / "shared" / "cluster"  # has no docker
 EVICTED_S: Final = 420.0  # by default, Kubernetes waits for five minutes
 CONNECT_S: Final = 3.0
 NOTICED_S: Final = 20.0  # less than Kubernetes needs to report that a node is lost
@@ -39,9 +39,9 @@ def plug_of(kube: Kube, node: str) -> Plug:
     if provider.startswith("kind://"):
         return Plug(["docker", "kill", node], ["docker", "start", node])
     number = node.removeprefix("node")
-    if not (number.isdecimal() and TEST_CLUSTER.exists()):
+    if not (number.isdecimal() and os.environ.get(SCRIPTS)):
         raise Unsupported(f"the tests cannot switch off the node {node}")
-    return Plug([str(TEST_CLUSTER / "node-stop"), number], [str(TEST_CLUSTER / "node-start"), number])
+    return Plug([script("node-stop"), number], [script("node-start"), number])
 
 
 @contextmanager
