@@ -1,0 +1,9 @@
+"""Lets the scheduler mark the tasks that an application's own code sends for an occurrence."""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final, TypeAlias
+
+# It gets a task's name, the keywords of `send_task`, and the function that sends the task with such keywords.
+SendHook: TypeAlias = Callable[[str, dict[str, Any], Callable[[dict[str, Any]], Any]], Any]
+send_hook: Final[ContextVar[SendHook | None]] = ContextVar("send_hook", default=None)
