@@ -377,3 +377,15 @@ def require_show(said: str, *, found: str) -> None:
     assert f"waiting from the last run: {found}\n" in said
     assert "(kill -9)" in said
     assert "delivered all 6, acked; nothing is lost" in said
+
+
+async def test_port_0_takes_free_ports_and_the_members_find_each_other_after_a_restart(dev: Callable[..., Dev]) -> None:
+    zeros = [f"--{name}-port=0" for name in ("grpc", "http", "peer", "rest", "amqp", "management", "console")]
+    for _ in range(2):
+        running = dev("--members=2", "--output=json", *zeros)
+        members = await running.members()  # Two members are ready only if they reach each other.
+        addresses = {each[key] for each in members.values() for key in ("grpc", "http", "rest", "amqp", "management")}
+        assert len(addresses) == 10
+        assert running.err == ""
+        running.process.terminate()
+        assert await running.wait_end() == 0

@@ -1,6 +1,6 @@
 """The files, secrets, ports and settings of a development cluster.
 
-DIR/dev.json         the member count; written last, when the setup is complete
+DIR/dev.json         the member count and the peer ports; written last, when the setup is complete
 DIR/admin-password   the first administrator's password, mode 0600; `--password-file` is a copy
 DIR/cluster-secret   the secret with which members authenticate each other, mode 0600
 DIR/has-guest        marks that `--guest` may have created the user guest
@@ -32,6 +32,7 @@ HOSTS = (HOST, "localhost")  # in certificates
 CLUSTER_ID = "sybline-dev"
 CERTIFICATE_DAYS = 365
 ADMIN = "sybline"
+PEER_PORT = "listen.peer_port"
 AMQP_PORT, MANAGEMENT_PORT = "listen.amqp_port", "listen.management_port"
 # RabbitMQ may be using these ports. By setting: what the port serves, and its standard number.
 _STANDARD_PORTS = {AMQP_PORT: ("AMQP", default_amqp_port), MANAGEMENT_PORT: ("management", default_management_port)}
@@ -65,15 +66,16 @@ class DevOptions:
         return ALL_INTERFACES if self.on_all_interfaces else HOST
 
     def ports(self, member: int) -> Mapping[str, int]:
-        """Return a member's ports, keyed by setting name. Members get consecutive port numbers."""
-        return {
-            "listen.grpc_port": self.grpc_port + member - 1,
-            "listen.http_port": self.http_port + member - 1,
-            "listen.peer_port": self.peer_port + member - 1,
-            **({} if self.rest_port is None else {"listen.rest_port": self.rest_port + member - 1}),
-            **({} if self.amqp_port is None else {AMQP_PORT: self.amqp_port + member - 1}),
-            **({} if self.management_port is None else {MANAGEMENT_PORT: self.management_port + member - 1}),
+        """Return a member's ports, keyed by setting name. Members get consecutive numbers; 0 means any free port."""
+        first = {
+            "listen.grpc_port": self.grpc_port,
+            "listen.http_port": self.http_port,
+            PEER_PORT: self.peer_port,
+            "listen.rest_port": self.rest_port,
+            AMQP_PORT: self.amqp_port,
+            MANAGEMENT_PORT: self.management_port,
         }
+        return {key: port and port + member - 1 for key, port in first.items() if port is not None}
 
     def preferred_port(self, key: str, member: int) -> int | None:
         """Return the AMQP or management port that a member gets if it is free, or None if any port will do.
@@ -82,7 +84,7 @@ class DevOptions:
         concurrently would race to bind them.
         """
         standard = _STANDARD_PORTS[key][1](has_tls=self.with_tls) + member - 1
-        return self.ports(member).get(key, standard if self.grpc_port == CLIENT_PORT else None)
+        return self.ports(member).get(key, standard if self.grpc_port == CLIENT_PORT else None) or None
 
 
 def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[MemberPlan]:
@@ -94,39 +96,34 @@ def plan_cluster(options: DevOptions, environment: Mapping[str, str]) -> list[Me
     _check_ports(options)
     try:
         _check_guest_is_local(options)
-        chosen = _choose_ports(options)
         options.directory.mkdir(parents=True, exist_ok=True)
         is_new = not _metadata_path(options).exists()
-        if not is_new:
-            _check_member_count(options)
+        chosen = _choose_ports(options, peer_ports=[] if is_new else _read_peer_ports(options))
         load_or_create_password_file(_secret_path(options))
         _write_password_files(options, chosen=_password_from_environment(environment), is_new=is_new)
         if options.with_tls:
             _issue_certificates(options)
         if is_new:
-            _save_member_count(options)
+            _save_metadata(options, [ports[PEER_PORT] for ports in chosen.values()])
     except FileExistsError as error:
         raise DevError(f"{options.directory} is not a directory") from error
     except OSError as error:
         raise DevError(f"{error.filename or options.directory}: {error.strerror}") from error
-    return [_plan_member(options, member, ports, environment) for member, ports in chosen.items()]
+    return [_plan_member(options, member, chosen, environment) for member in chosen]
 
 
 def _plan_member(
-    options: DevOptions, member: int, ports: Mapping[str, int], environment: Mapping[str, str]
+    options: DevOptions, member: int, chosen: Mapping[int, Mapping[str, int]], environment: Mapping[str, str]
 ) -> MemberPlan:
+    ports = chosen[member]
     settings = {
         "development": "true",
         "member.bootstrap": "true",
         "member.id": str(member),
         "member.name": f"member-{member}",
-        "member.address": f"{HOST}:{ports['listen.peer_port']}",
+        "member.address": f"{HOST}:{ports[PEER_PORT]}",
         "member.cluster_id": CLUSTER_ID,
-        "member.peers": ",".join(
-            f"{other}={HOST}:{options.ports(other)['listen.peer_port']}"
-            for other in range(1, options.members + 1)
-            if other != member
-        ),
+        "member.peers": ",".join(f"{other}={HOST}:{chosen[other][PEER_PORT]}" for other in chosen if other != member),
         "member.data_dir": str(options.directory / f"member-{member}"),
         "listen.host": options.listen_host,
         **{key: str(port) for key, port in ports.items()},
@@ -258,18 +255,23 @@ def _write_password_files(options: DevOptions, *, chosen: str, is_new: bool) -> 
         )
 
 
-def _save_member_count(options: DevOptions) -> None:
+def _save_metadata(options: DevOptions, peer_ports: list[int]) -> None:
     path = _metadata_path(options)
     unfinished = path.with_suffix(".tmp")
-    unfinished.write_text(json.dumps({"members": options.members}) + "\n")
+    unfinished.write_text(json.dumps({"members": options.members, "peer_ports": peer_ports}) + "\n")
     unfinished.replace(path)
 
 
-def _check_member_count(options: DevOptions) -> None:
-    """Raise DevError if the data directory belongs to a cluster with a different number of members."""
+def _read_peer_ports(options: DevOptions) -> list[int]:
+    """Return the peer ports that replace port 0, because the members of an existing cluster know each other by them.
+
+    Raises:
+        DevError: the directory has another number of members, or its peer ports are unknown.
+    """
     path, members = _metadata_path(options), options.members
     try:
-        found = json.loads(path.read_text())["members"]
+        saved = json.loads(path.read_text())
+        found, peer_ports = saved["members"], [int(port) for port in saved.get("peer_ports", ())]
     except (ValueError, KeyError, TypeError) as error:
         raise DevError(f"{path}: damaged, or not written by `sybline dev`") from error
     if found != members:
@@ -277,6 +279,9 @@ def _check_member_count(options: DevOptions) -> None:
             f"{path.parent} has the data of {found} members, not {members}: "
             f"use --members {found}, or another --data-dir"
         )
+    if not options.peer_port and len(peer_ports) != members:
+        raise DevError(f"{path} does not record the members' peer ports: give the --peer-port of the first start")
+    return [] if options.peer_port else peer_ports
 
 
 def busy_port_warnings(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[str]:
@@ -289,13 +294,15 @@ def busy_port_warnings(options: DevOptions, plans: Sequence[MemberPlan]) -> Iter
                 yield f"port {preferred} is in use: {instead}; see {_flag_for_setting(key)}"
 
 
-def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
-    """Return the ports of each member. A default AMQP or management port that is in use is replaced by a free one."""
+def _choose_ports(options: DevOptions, peer_ports: Sequence[int]) -> dict[int, dict[str, int]]:
+    """Return the ports of each member. A free port replaces 0, and a default AMQP or management port in use."""
     chosen = {member: dict(options.ports(member)) for member in range(1, options.members + 1)}
+    for member, kept in enumerate(peer_ports, 1):
+        chosen[member][PEER_PORT] = kept
     reserved = {options.console_port, *(port for ports in chosen.values() for port in ports.values())}
     for member, ports in chosen.items():
-        for key in sorted(_STANDARD_PORTS.keys() - ports.keys()):
-            port = options.preferred_port(key, member)
+        for key in sorted(_STANDARD_PORTS.keys() - ports.keys() | {key for key in ports if not ports[key]}):
+            port = None if key in ports else options.preferred_port(key, member)
             # macOS lets a socket bind loopback while another listens on all addresses, and would divert its clients.
             if (
                 port is None
@@ -332,7 +339,9 @@ def _check_ports(options: DevOptions) -> None:
 
 
 def _check_port(host: str, port: int, owner: str, owners: dict[int, str]) -> Iterator[str]:
-    if not 1 <= port <= 65_535:
+    if not port:
+        return
+    if port > limits.PORT_MAX:
         yield f"port {port} ({owner}) does not exist"
     elif owners.setdefault(port, owner) != owner:
         yield f"port {port} is assigned twice: {owners[port]}, {owner}"

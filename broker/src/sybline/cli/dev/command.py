@@ -18,6 +18,7 @@ examples:
   sybline dev --guest                              RabbitMQ's tutorials run unchanged
   sybline dev --tls                                with certificates from its own CA, in DIR/tls
   sybline dev --members 1 --grpc-port 3221 --amqp-port 6672
+  sybline dev --grpc-port 0 --http-port 0 --peer-port 0 --data-dir second
   sybline dev --all-interfaces                     in a container, whose ports are published
   sybline dev --output json --password-file pw     for scripts: one line on standard output
 
@@ -73,27 +74,27 @@ def _add_ports(parser: argparse.ArgumentParser) -> None:
     for name, default in (("grpc", 2221), ("http", 7878), ("peer", 1111)):
         parser.add_argument(
             f"--{name}-port",
-            type=integer_parser(1, limits.PORT_MAX),
+            type=integer_parser(0, limits.PORT_MAX),
             default=default,
             metavar="P",
-            help=f"{name} port of member 1; the others use the following ports (default: {default})",
+            help=f"{name} port of member 1; the others use the following ports; 0 means free ports (default: {default})",
         )
     parser.add_argument(
         "--rest-port",
-        type=integer_parser(1, limits.PORT_MAX),
+        type=integer_parser(0, limits.PORT_MAX),
         metavar="P",
         help="dedicated REST port of member 1 (default: none; the HTTP port always serves REST)",
     )
     parser.add_argument(
         "--amqp-port",
-        type=integer_parser(1, limits.PORT_MAX),
+        type=integer_parser(0, limits.PORT_MAX),
         metavar="P",
         help=f"AMQP port of member 1; the others use the following ports (default: {limits.AMQP_PORT_DEFAULT}, or "
         f"{limits.AMQPS_PORT_DEFAULT} with --tls; a free port if that is in use, or with another --grpc-port)",
     )
     parser.add_argument(
         "--management-port",
-        type=integer_parser(1, limits.PORT_MAX),
+        type=integer_parser(0, limits.PORT_MAX),
         metavar="P",
         help=f"port of member 1 for RabbitMQ's management API, like --amqp-port (default: "
         f"{limits.MANAGEMENT_PORT_DEFAULT}, or {limits.MANAGEMENT_TLS_PORT_DEFAULT} with --tls, or a free port)",
