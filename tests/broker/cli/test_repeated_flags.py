@@ -10,17 +10,18 @@ PARSER = build_parser(is_lazy=True)
 @pytest.mark.parametrize(
     "line",
     [
-        "queues pause q --group a --group=b",
+        "queues purge q --group a --group=b",
         "queues purge q --reason expired --reason overflow",
         "queues purge q --header task=mail --header task=sync",
-        "queues redrive q --to a --to b",
-        "queues update q --single-active-consumer --no-single-active-consumer",
-        "queues update q --dead-letter-exchange a --no-dead-letter-exchange",
-        "settings set queues.max_bytes=1 queues.bytes=2",
+        "queues redrive q --count 1 --count 9",
+        "exchanges unbind e --queue a --queue b",
+        "settings set queues.max_bytes=1 queues.bytes=2",  # These are no flags.
         "backup --keep 9 create --keep 1",
     ],
 )
-def test_second_value_is_rejected(line: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_second_value_of_a_flag_that_selects_what_is_deleted_or_moved_is_rejected(
+    line: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(SystemExit, match="2"):
         PARSER.parse_args(line.split())
     assert "give only one" in capsys.readouterr().err
@@ -32,12 +33,18 @@ def test_second_value_is_rejected(line: str, capsys: pytest.CaptureFixture[str])
         ("queues purge q --yes --group a --yes --group a", "group", "a", False),
         ("queues purge q --id 1 --id 2", "id", [1, 2], False),
         ("queues purge q --header a=1 --header b=2", "header", [("a", "1"), ("b", "2")], False),
+        ("queues pause q --group a --group=b", "group", "b", True),
+        ("queues peek q --job a --job b", "job", "b", True),
+        ("queues redrive q --to a --to b", "to", "b", True),
+        ("queues purge q --vhost a --vhost b", "in_vhost", "b", True),
+        ("queues update q --single-active-consumer --no-single-active-consumer", "single_active_consumer", False, True),
+        ("queues update q --no-dead-letter-exchange --dead-letter-exchange a", "dead_letter_exchange", "a", True),
         ("queues list --user wrapper --user own", "user", "own", True),
         ("queues list --vhost wrapper --vhost own", "in_vhost", "own", True),
         ("backup --server a:1 create --server b:1", "server", ["b:1"], True),
     ],
 )
-def test_lists_and_equal_values_apply_and_a_connection_flag_is_overridden_with_a_warning(
+def test_lists_and_equal_values_apply_and_any_other_flag_is_overridden_with_a_warning(
     line: str, name: str, value: object, warns: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert getattr(PARSER.parse_args(line.split()), name) == value

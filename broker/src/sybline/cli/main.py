@@ -148,12 +148,12 @@ class _Parser(argparse.ArgumentParser):
         return parsed, unknown
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        """Reject a repeated flag, and an empty value from an unset variable: `--id ""` must not mean "all"."""
+        """Check for a repeated flag, and reject an unset variable's empty value: `--id ""` must not mean "all"."""
         is_optional_word = not action.option_strings and action.nargs in ("?", "*", argparse.PARSER)
         if not is_optional_word and not all(map(trim, arg_strings)):
             raise argparse.ArgumentError(action, "must not be empty")
         value = super()._get_values(action, arg_strings)
-        self.repeated.check(action, value, self._words)
+        self.repeated.check(self.prog.rpartition("sybline ")[2], action, value, self._words)
         if isinstance(action, argparse._SubParsersAction):
             action.choices[value[0]].repeated = self.repeated
         return value

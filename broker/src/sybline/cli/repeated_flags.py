@@ -7,13 +7,21 @@ from typing import Any, Final
 from sybline.cli.arguments import print_diagnostics
 from sybline.util.text import escape_controls
 
-# A wrapper such as `kubectl sybline` sets these, and its user overrides them by a later flag.
-_OVERRIDABLE: Final = frozenset(
-    {"--server", "--server-name", "--user", "--password-file", "--token-file", "--ca", "--cert", "--key", "--profile"}
-    | {"--timeout", "--output", "--json", "--config", "--set"}
-    | {"--endpoint", "--addressing-style", "--encryption-key-file"}
+_FILTER: Final = (
+    "--count --job --job-id --group --contains --error --error-type --reason --session --header --since --until"
 )
-_OVERRIDABLE_DESTS: Final = ("in_vhost", "location")  # Other commands use the names of their flags for other things.
+_RETENTION: Final = "--keep --keep-for --keep-hourly --keep-daily --source-cluster"
+# By command, the flags that select what it deletes or moves. Who gives two of them may mean that both must hold, and
+# the later one alone could then select more.
+_SELECTING: Final = {
+    "queues purge": _FILTER,
+    "queues redrive": _FILTER,
+    "backup": _RETENTION,
+    "backup create": _RETENTION,
+    "backup prune": _RETENTION,
+    "exchanges unbind": "--queue --to-exchange --argument",
+    "move": "--vhost --queue",
+}
 
 
 class RepeatedFlags:
@@ -22,8 +30,8 @@ class RepeatedFlags:
     def __init__(self) -> None:
         self._given: dict[tuple[str, str], tuple[argparse.Action, object]] = {}
 
-    def check(self, action: argparse.Action, value: Any, words: Sequence[str]) -> None:
-        """Record a parsed value. If it replaces another, warn for an overridable flag, or raise ArgumentError."""
+    def check(self, command: str, action: argparse.Action, value: Any, words: Sequence[str]) -> None:
+        """Record a parsed value. If it replaces another, warn, or raise ArgumentError for a selecting flag."""
         for key, each in _list_assignments(action, value, words):
             earlier, before = self._given.get((action.dest, key), (action, each))
             self._given[action.dest, key] = action, each
@@ -32,7 +40,7 @@ class RepeatedFlags:
             problem = f"{key} is given twice with different values".lstrip()
             if earlier.option_strings != action.option_strings:
                 problem = f"contradicts {earlier.option_strings[0]}"
-            if _OVERRIDABLE.isdisjoint(action.option_strings) and action.dest not in _OVERRIDABLE_DESTS:
+            if not action.option_strings or action.option_strings[-1] in _SELECTING.get(command, "").split():
                 raise argparse.ArgumentError(action, f"{problem}; give only one")
             text = f"{action.option_strings[0]} {problem}; the last one applies"
             print_diagnostics([escape_controls(text)], kind="warning: ")
