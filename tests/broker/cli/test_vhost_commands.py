@@ -194,8 +194,7 @@ async def test_route_trace_through_a_headers_exchange_matches_by_value_and_type(
     trace = "exchanges trace reports --header format=pdf --header"
     assert (await succeeds(typed, f"{trace} pages:=5"))[-1] == "it would reach 1 queue"
     assert (await succeeds(typed, f"{trace} pages=5"))[-1].startswith("unroutable")
-    with pytest.raises(SystemExit, match="2"):
-        await typed(f"{trace} format=csv")
+    assert "unroutable" in (await typed(f"{trace} pages:=5 --header format=csv"))[1]
 
 
 async def test_exchange_list_shows_the_hash_property_of_a_consistent_hash_exchange(typed: Typed) -> None:

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-member
@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-operator
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-overview
@@ -52,7 +52,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-queue
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: sybline-system
@@ -85,7 +85,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.8.0
+        app.kubernetes.io/version: 0.9.0
         team: shop
     spec:
       containers:
@@ -98,7 +98,7 @@ spec:
         - --namespace=staging
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.8.0
+          value: sybline:0.9.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -185,7 +185,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: sybline-system
@@ -219,7 +219,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     release: prometheus
     team: shop
   name: release
@@ -242,7 +242,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     release: prometheus
     team: shop
   name: release
@@ -664,7 +664,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: shop
@@ -896,7 +896,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: staging
@@ -1128,7 +1128,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: shop
@@ -1148,7 +1148,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: staging
@@ -1168,7 +1168,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release-metrics
   namespace: sybline-system
@@ -1189,7 +1189,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release-scaler
   namespace: sybline-system
@@ -1213,7 +1213,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     team: shop
   name: release
   namespace: sybline-system

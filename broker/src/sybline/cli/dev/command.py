@@ -77,7 +77,7 @@ def _add_ports(parser: argparse.ArgumentParser) -> None:
             type=integer_parser(0, limits.PORT_MAX),
             default=default,
             metavar="P",
-            help=f"{name} port of member 1; the others use the following ports; 0 means free ports (default: {default})",
+            help=f"{name} port of member 1; the others use the following ports; 0 takes free ones (default: {default})",
         )
     parser.add_argument(
         "--rest-port",
