@@ -7,6 +7,8 @@ KUBERNETES: Final = "kubernetes"  # The issuer of ServiceAccounts. A binding sur
 CERTIFICATES: Final = "x509"  # The issuer of the names in client certificates.
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 RESUMABLE_KEY: Final = "syb-resumable"  # Metadata of Consume: the client can resume its session (T-12).
+CLIENT_NAME_KEY: Final = "syb-client-name"  # Metadata of a consumer: the name of its worker, percent-encoded.
+CLIENT_NAME_CHARACTERS_MAX: Final = 200
 # Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.
 CERTIFICATE_LOGIN_KEY: Final = "syb-certificate-login"
 # The console sets these parameters of an authorization request itself, or relies on their defaults.

@@ -72,7 +72,7 @@ async def test_errors_are_counted_by_type_with_an_example_and_a_type_selects_exa
         for error in errors:
             await broker.publish("q", b"[[1], {}, {}]", headers={"task": "a.notify", "x-exception-message": error})
     _, said = await typed("queues count q --by error --job a.notify")
-    assert words(said)[:2] == [["MESSAGES", "ERROR", "TYPE", "EXAMPLE"], ["9", "ConnectionError", *errors[0].split()]]
+    assert words(said)[:2] == [["MESSAGES", "CAUSE", "EXAMPLE"], ["9", "ConnectionError", *errors[0].split()]]
     _, said = await typed("queues count q --by error --error-type ConnectionError")
     assert words(said)[1:10] == [["1", *each.split()] for each in errors[:9]]
     _, said = await typed("queues count q --by error --by error_type --job a.notify --output json")
@@ -84,6 +84,8 @@ async def test_errors_are_counted_by_type_with_an_example_and_a_type_selects_exa
 
 
 async def test_member_without_types_of_errors_counts_their_texts(typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(message_filter._FIELDS, "cause")
+    assert words((await typed("queues count q-dlq --by error"))[1])[0] == ["MESSAGES", "ERROR", "TYPE", "EXAMPLE"]
     monkeypatch.delitem(message_filter._FIELDS, "error_type")
     status, said = await typed("queues count q-dlq --by error")
     assert (status, "cannot group errors by type" in said, ["MESSAGES", "ERROR"] in words(said)) == (0, True, True)

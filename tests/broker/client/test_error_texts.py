@@ -8,6 +8,7 @@ import pytest
 import sybline
 from sybline import limits
 from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
+from sybline.util.error_texts import split_error
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api, serving_api
 from tests.support.checkpoints import Checkpoint
@@ -17,7 +18,7 @@ from tests.support.waiting import wait_for
 
 
 def errors(api: Api, queue: str = "q") -> list[str]:
-    return [each.error for each in api.log.machine.peek(queue, 0)]
+    return [split_error(each.error)[0] for each in api.log.machine.peek(queue, 0)]
 
 
 async def receive(consumer: sybline.Consumer, count: int) -> list[sybline.Message]:

@@ -10,7 +10,7 @@ from sybline.service.job_calls import describe_call
 from sybline.service.jobs import MessageContent
 from sybline.service.searching import classify_error
 from sybline.state_machine.queues.structures.error_texts import kind_of
-from sybline.util.error_texts import describe_error
+from sybline.util.error_texts import describe_error, split_error
 from sybline.v1.streams_pb2 import Headers
 
 
@@ -45,7 +45,8 @@ def test_error_of_an_exception_group_is_that_of_its_members() -> None:
     with pytest.raises(ExceptionGroup) as group:
         raise ExceptionGroup("outer", [ExceptionGroup("inner", [member.value]), KeyError(1), KeyError(1)])
     job = {"actor_name": "mail", "options": {"traceback": "".join(traceback.format_exception(group.value))}}
-    assert describe_error(group.value) == content(json.dumps(job)).error() == "ConnectionError: down\nKeyError: 1"
+    assert describe_error(group.value) == content(json.dumps(job)).error()
+    assert split_error(describe_error(group.value))[0] == "ConnectionError: down\nKeyError: 1"
 
 
 @pytest.mark.parametrize(

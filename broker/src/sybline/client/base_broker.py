@@ -212,6 +212,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         filters: str | Iterable[str] = (),
         match_unfiltered: bool = False,
         send_exceptions: bool = True,
+        client_name: str = "",
     ) -> Consumer:
         """Return a consumer of a queue. Several consumers of one queue share its messages.
 
@@ -229,7 +230,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
                 is ignored. This consumer replaces any running consumer with that name.
             filters: Only the messages of a stream whose header `x-stream-filter-value` has one of these values.
             match_unfiltered: With `filters`, also the messages without that header.
-            send_exceptions: If a handler or a `with message:` block raises, store the exception's type and message as
+            client_name: The name of this worker, which the console shows beside its running jobs. It is cut to 200
+                characters.
+            send_exceptions: If a handler or a `with message:` block raises, store the exception with its last frames as
                 the error of the message. Everyone who may peek at the queue can read it.
         """
         if prefetch is not None:
@@ -237,7 +240,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         if prefetch_bytes < 0:
             raise ValueError(f"prefetch_bytes must be 0 or more, not {prefetch_bytes}")
         check_priority(priority)
-        options = ConsumerOptions(priority, read_consumer_timeout_ms(consumer_timeout), send_exceptions)
+        if not isinstance(client_name, str):
+            raise TypeError(f"client_name must be a string, not {type(client_name).__name__}")
+        options = ConsumerOptions(priority, read_consumer_timeout_ms(consumer_timeout), send_exceptions, client_name)
         cursor = StreamCursor(start, reader, filters, match_unfiltered=match_unfiltered)
         subscription = Subscription(
             self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout, options, cursor

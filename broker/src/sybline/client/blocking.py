@@ -309,6 +309,7 @@ class BlockingBroker(compat.BrokerAliases):
         filters: str | Iterable[str] = (),
         match_unfiltered: bool = False,
         send_exceptions: bool = True,
+        client_name: str = "",
     ) -> BlockingConsumer:
         """Return a consumer of a queue. See `Broker.consume`."""
         consumer = self._async_broker.consume(
@@ -322,6 +323,7 @@ class BlockingBroker(compat.BrokerAliases):
             filters=filters,
             match_unfiltered=match_unfiltered,
             send_exceptions=send_exceptions,
+            client_name=client_name,
         )
         return BlockingConsumer(self._loop, consumer, self)
 

@@ -14,6 +14,7 @@ from collections import deque
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 
 import grpc
 
@@ -31,7 +32,7 @@ from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import effective_timeout_s
-from sybline.identities import RESUMABLE_KEY
+from sybline.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
@@ -49,6 +50,7 @@ class ConsumerOptions(NamedTuple):
     priority: int = 0
     timeout_ms: int = 0  # Its own consumer timeout, or 0 for that of the queue.
     sends_exceptions: bool = True
+    client_name: str = ""
 
 
 class Subscription:
@@ -323,7 +325,8 @@ class Subscription:
             _PATH,
             request_serializer=pb.ConsumeRequest.SerializeToString,
         )
-        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true")))
+        name = (CLIENT_NAME_KEY, quote(self._options.client_name[:CLIENT_NAME_CHARACTERS_MAX], errors="replace"))
+        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true"), name))
         stream.is_open = self._has_served = True
         stream.on_silence = partial(self._connection.members.leave_silent_member, session.channel)
         if (former := self._resumable) is not None:

@@ -54,6 +54,7 @@ class ConsumerInfo(Struct, array_like=True):
     rate: float | None = None  # The messages per second that the reader of a stream receives.
     reader: str = ""  # The name of a named reader.
     timeout_ms: int = 0  # Its consumer timeout, or 0 if it has none.
+    client_name: str = ""  # The name that a gRPC client has given itself. That of a connection is in the state.
 
     @property
     def adds_to_consumer_count(self) -> bool:

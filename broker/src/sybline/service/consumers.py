@@ -8,7 +8,7 @@ to a connection.
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -29,6 +29,7 @@ from sybline.delivery.consumer_reports import (
 )
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
+from sybline.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -146,7 +147,15 @@ class ConsumerDirectory:
         info = ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
         if (connection := self._machine().connection_of(call.caller.consumer)) is not None:
             info.protocol = connection.info.protocol
+        info.client_name = unquote(call.headers.get(CLIENT_NAME_KEY, ""))[:CLIENT_NAME_CHARACTERS_MAX]
         return info
+
+    def client_name(self, queue: QueueKey, consumer: bytes) -> str:
+        """Return the name that a connection, or a push consumer of this member, has given itself; otherwise ""."""
+        if (connection := self._machine().connection_of(consumer)) is not None:
+            return connection.info.client
+        stream = self._streams.get((queue, consumer))
+        return "" if stream is None else stream.info.client_name
 
     def _local_consumers(self) -> dict[_Key, ConsumerInfo]:
         """Return this member's consumers, after dropping idle polling consumers that have no unacked messages."""
@@ -275,6 +284,18 @@ class ConsumerDirectory:
             after = batch[-1].consumer
         return known
 
+    async def name_clients(self, call: Call, queue: QueueKey, consumers: Collection[bytes]) -> dict[bytes, str]:
+        """Like `client_name`, for consumers of any member.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        names = {each: self.client_name(queue, each) for each in consumers}
+        if all(names.values()):
+            return names
+        reported = await self._fetch_consumers_from_leader(call, queue)
+        return names | {each: names[each] or reported[each].client_name for each in names.keys() & reported.keys()}
+
     async def list_consumers(self, call: Call, queue: QueueKey) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.
 
@@ -302,10 +323,14 @@ class ConsumerDirectory:
                 listed[held.consumer] = self._describe_lease_holder(queue, holder, listed, members)
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
+        for consumer, shown in listed.items():
+            if name := self.client_name(queue, consumer):
+                shown.client_name = name
         if not machine.vhost(call.caller.vhost).may(call.caller.user, PerformAction(Action.LIST_ACCOUNTS)):
             for shown in listed.values():
                 if shown.username != call.caller.account:
                     shown.username = shown.address = ""
+                    shown.ClearField("client_name")
         return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
 
     def _describe_lease_holder(
@@ -345,4 +370,5 @@ def _consumer_to_proto(info: ConsumerInfo, member: str) -> pb.Consumer:
         automatic_acks=info.options is not None and info.options.no_ack,
         rate=info.rate,
         reader=info.reader,
+        client_name=info.client_name or None,
     )

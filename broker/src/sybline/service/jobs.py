@@ -13,6 +13,7 @@ from sybline.amqp_codec.fields import with_length_prefix
 from sybline.amqp_codec.properties import has_property
 from sybline.service.header_sets import PROPERTY_HEADERS, HeaderLookup
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
+from sybline.util.error_texts import Frame, add_frames
 from sybline.util.text import cut_to_bytes
 
 _BODY: Final = "body:"  # Marks a field of a JSON body. Other places are headers.
@@ -21,6 +22,8 @@ _TRACEBACK: Final = "Traceback (most recent call last):"
 _GROUP_TRACEBACK: Final = f"+ Exception Group {_TRACEBACK}"
 _GROUP_MEMBER: Final = re.compile(r"^ +\+[-+]+ (?:\d+|\.\.\.) -+$", re.MULTILINE)  # The line above each.
 _GROUP_LINE: Final = re.compile(r"^ +\| (.*)", re.MULTILINE)
+_FRAME: Final = re.compile(r'^  File "([^"\n]+)", line (\d{1,9}), in (.+)$', re.MULTILINE)
+_RETRIES_DIGITS_MAX: Final = 9
 _GROUP_SUMMARY: Final = re.compile(r"\(\d+ sub-exceptions?\)$", re.MULTILINE)
 
 
@@ -165,10 +168,25 @@ class MessageContent:
         place = self._find_framework()[0].retries
         return bool(place) and self._read(place) not in ("", "0")
 
+    def retries(self) -> int:
+        """Return how often its framework has published the job again."""
+        place = self.framework().retries
+        text = place and self._read(place)
+        return int(text) if text.isdecimal() and len(text) <= _RETRIES_DIGITS_MAX else 0
+
+    def framework(self) -> Framework:
+        """Return the entry of FRAMEWORKS that applies."""
+        return self._find_framework()[0]
+
     def error(self) -> str:
-        """Return the error that the framework has recorded in the message, or "" if there is none."""
-        text = self._read(self._find_framework()[0].error)
-        return cut_to_bytes(_summarize_traceback(text), limits.NACK_ERROR_BYTES_MAX)
+        """Return the error that the framework has recorded in the message, with its frames, or "" if there is none."""
+        text = self._read(self.framework().error)
+        if _TRACEBACK not in text:
+            return cut_to_bytes(text, limits.NACK_ERROR_BYTES_MAX)
+        tracebacks = _list_tracebacks(text)
+        frames = _FRAME.findall(tracebacks[0].rpartition(_TRACEBACK)[2])
+        exceptions = "\n".join(dict.fromkeys(map(_last_exception, tracebacks)))
+        return add_frames(exceptions, (Frame(path, int(line), function) for path, line, function in frames))
 
 
 def may_have_name(body: memoryview, stored_headers: bytes) -> bool:
@@ -201,13 +219,13 @@ def _undo_escapes(body: bytes) -> str:
         return ""
 
 
-def _summarize_traceback(text: str) -> str:
-    """Return the last exception of a traceback, or the members of its exception group. Other texts stay as they are."""
+def _list_tracebacks(text: str) -> list[str]:
+    """Return a traceback, or those of the members of its exception group."""
     _, is_group, group = text.rpartition(_GROUP_TRACEBACK)
     if not is_group or f"\n{_TRACEBACK}" in group:
-        return _last_exception(text) if _TRACEBACK in text else text
-    parts = [_last_exception("\n".join(_GROUP_LINE.findall(each))) for each in _GROUP_MEMBER.split(group)]
-    return "\n".join(dict.fromkeys(each for each in parts if not _GROUP_SUMMARY.search(each))) or parts[0]
+        return [text]
+    parts = ["\n".join(_GROUP_LINE.findall(each)) for each in _GROUP_MEMBER.split(group)]
+    return [each for each in parts if not _GROUP_SUMMARY.search(_last_exception(each))] or parts[:1]
 
 
 def _last_exception(traceback: str) -> str:

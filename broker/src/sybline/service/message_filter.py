@@ -6,18 +6,21 @@ from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.service.errors import TrustedText
+from sybline.service.job_states import POSSIBLE_STATES, read_job_state
 from sybline.service.jobs import MessageContent
-from sybline.service.searching import LooseSearch, classify_error
+from sybline.service.searching import LooseSearch, classify_error, name_cause
 from sybline.service.validation import invalid
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.states import LEASED
+from sybline.util.error_texts import split_error
 
 REASONS: Final = (DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW)
 GROUP: Final = "group"
 STATE: Final = "state"
 ERROR_TYPE: Final = "error_type"
+CAUSE: Final = "cause"
 _HEADER: Final = "header:"
 _STATE_LABELS: Final = {LEASED: "unacked"}  # A count names the states as the manual does.
 
@@ -39,16 +42,25 @@ class MessageFilter(NamedTuple):
     error_type: str = ""
     only_dead_letters: bool = False
     loose: LooseSearch | None = None  # Only for a search, and never for a change.
+    cause: str = ""
+    job_state: str = ""
+    since_ms: int = 0  # Both are Unix times.
+    until_ms: int = 0
 
     @property
     def needs_content(self) -> bool:
         """Whether the body or the headers of a message decide."""
-        return any((self.headers, self.contains, self.job, self.job_id, self.error, self.error_type, self.loose))
+        texts = (self.contains, self.job, self.job_id, self.error, self.error_type, self.cause, self.job_state)
+        return any((self.headers, self.loose, *texts))
 
     @property
     def possible_states(self) -> frozenset[str]:
         """The states in which a message can match; empty for all."""
-        return self.states or frozenset([LEASED] if self.holder else [])
+        return self.states or frozenset([LEASED] if self.holder else POSSIBLE_STATES.get(self.job_state, ()))
+
+    def covers(self, at_ms: int) -> bool:
+        """Return whether a Unix time meets `since_ms` and `until_ms`."""
+        return self.since_ms <= at_ms and not 0 < self.until_ms <= at_ms
 
     def describe(self) -> dict[str, object]:
         """Return the conditions under their names in the API, for the audit log."""
@@ -81,20 +93,31 @@ class MessageFilter(NamedTuple):
                 return False
         if (self.job and content.job() != self.job) or (self.job_id and content.job_id() != self.job_id):
             return False
-        if self.error and self.error not in _read_error(message, content):
+        if self.job_state and read_job_state(message, content) != self.job_state:
             return False
-        if self.error_type and _read_error_type(message, content) != self.error_type:
+        if (self.error or self.error_type or self.cause) and not self.accepts_error(
+            _read_whole_error(message, content)
+        ):
             return False
-        if self.loose and not self.loose.accepts(content, _read_error(message, content)):
+        if self.loose and not self.loose.accepts(content, _read_whole_error(message, content)):
             return False
         return self.is_text_stored(message, content) or content.has_decoded_text(self.contains)
+
+    def accepts_error(self, text: str) -> bool:
+        """Return whether an error text matches. Only `cause` sees its frames, so that they widen no purge."""
+        exception = split_error(text)[0]
+        return (
+            self.error in exception
+            and (not self.error_type or classify_error(exception) == self.error_type)
+            and (not self.cause or name_cause(text) == self.cause)
+        )
 
     def is_text_stored(self, message: ScannedMessage, content: MessageContent) -> bool:
         """Return whether the message meets `contains` without decoding its body."""
         text = self.contains
         return (
             not text
-            or text in message.error
+            or text in split_error(message.error)[0]
             or text.encode() in bytes(content.body)
             or content.headers.has_string_with(text)
         )
@@ -108,8 +131,12 @@ class CountedField(NamedTuple):
     needs_content: bool = False
 
 
-def _read_error(message: ScannedMessage, content: MessageContent) -> str:
+def _read_whole_error(message: ScannedMessage, content: MessageContent) -> str:
     return message.error or content.error()
+
+
+def _read_error(message: ScannedMessage, content: MessageContent) -> str:
+    return split_error(_read_whole_error(message, content))[0]
 
 
 def _read_error_type(message: ScannedMessage, content: MessageContent) -> str:
@@ -131,6 +158,8 @@ _FIELDS: Final = {
         CountedField("source", lambda each, _: "" if each.dead_letter_info is None else each.dead_letter_info.queue),
         ERROR_TEXT,
         CountedField(ERROR_TYPE, _read_error_type, needs_content=True),
+        CountedField(CAUSE, lambda each, content: name_cause(_read_whole_error(each, content)), needs_content=True),
+        CountedField("job_state", read_job_state, needs_content=True),
     )
 }
 

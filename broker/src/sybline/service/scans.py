@@ -5,6 +5,7 @@ import contextlib
 import heapq
 import struct
 from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -15,10 +16,12 @@ from sybline.errors import Overloaded
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found
+from sybline.service.job_states import read_time_ms
 from sybline.service.jobs import MessageContent
 from sybline.service.message_filter import GROUP, STATE, CountedField, MessageFilter
 from sybline.service.streams import StreamOperations
 from sybline.service.validation import invalid
+from sybline.service.wall_time import wall_time
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.sizes import OWN_SIZES, average_size
 from sybline.state_machine.permissions.actions import Action
@@ -57,6 +60,7 @@ class Scanner:
     def __init__(self, api_context: ApiContext, bodies: BodyReader, streams: StreamOperations) -> None:
         """`bodies` should have a cache of its own, so that a scan evicts nothing that consumers need."""
         self.machine = api_context.machine
+        self.wall_time = partial(wall_time, api_context)
         self.bodies, self.streams = bodies, streams
         self._running = 0
         self._turn = asyncio.Lock()
@@ -136,6 +140,10 @@ class Scan:
             raise queue_not_found(self._name)
         return machine
 
+    def start_at_tail(self) -> None:
+        """Take the slices of a queue in reverse order. A message whose delay ends meanwhile moves out of the scan."""
+        self._window, self._bounds = self._bounds.end, self._bounds._replace(scheduled=0)
+
     async def slices(
         self, wanted: MessageFilter, fields: Sequence[CountedField] = (), *, spares_arrivals: bool = False
     ) -> AsyncIterator[list[Match]]:
@@ -165,7 +173,7 @@ class Scan:
         """
         states = wanted.possible_states
         if self._notices_unblocking(wanted) or (LEASED in states and READY not in states):
-            self._window = self._bounds.end
+            self.start_at_tail()
         async for batch in self.batches(wanted, fields):
             yield sorted(batch, reverse=True) if self._window else batch
 
@@ -203,8 +211,8 @@ class Scan:
 
     async def batches(self, wanted: MessageFilter, fields: Sequence[CountedField] = ()) -> AsyncIterator[list[Match]]:
         """Like `slices`, for a change: sparse matches are joined, because each batch costs a commit."""
-        # Spare those that have become due since the start: a count has not included them, or they are at the tail.
-        if self._window or (wanted.states and SCHEDULED not in wanted.states):
+        # Spare those that have become due since the start: a count has not included them.
+        if wanted.states and SCHEDULED not in wanted.states:
             self._bounds = self._bounds._replace(scheduled=0)
         batch: list[Match] = []
         async for matches in self.slices(wanted, fields, spares_arrivals=True):
@@ -237,6 +245,9 @@ class Scan:
             listed, self.place = self.machine().scan(self.key, self._bounds, self.place, selection, SLICE_MESSAGES)
         self.scanned += len(listed)
         listed = wanted.preselect(listed, by_group=True)
+        if wanted.since_ms or wanted.until_ms:
+            to_wall = self._scanner.wall_time()
+            listed = [each for each in listed if wanted.covers(to_wall(read_time_ms(each)))]
         if wanted.needs_content or any(each.needs_content for each in fields):
             return sorted([match async for read in self._read(listed) for match in _match(read, wanted, fields)])
         if not any(each.name == GROUP for each in fields):
@@ -277,6 +288,8 @@ class Scan:
         self.place = first + sum(each.count for each in found)
         self.scanned += self.place - first
         matches: list[Match] = []
+        to_wall = self.machine().log_time_converter.timer_to_wall
+        found = [each for each in found if wanted.covers(to_wall(each.entered_ms))]
         async for read in streams.bodies.read(self.key, found, within_s=self._call.remaining_s()):
             for row in read.rows:
                 assert isinstance(row.delivery, RetainedRange)

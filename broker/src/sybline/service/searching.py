@@ -7,6 +7,7 @@ from typing import Final
 from sybline.service.header_sets import read_header_set
 from sybline.service.job_calls import describe_call
 from sybline.service.jobs import MessageContent
+from sybline.util.error_texts import split_error
 
 WORDS_MAX: Final = 16
 WORD_CHARACTERS_MAX: Final = 1_000
@@ -23,6 +24,12 @@ def classify_error(text: str) -> str:
         return found[0][:_TYPE_CHARACTERS_MAX]
     words = _QUOTED.sub("*", text.strip().partition("\n")[0]).split()
     return " ".join("*" if _VARYING.search(each) else each for each in words)[:_TYPE_CHARACTERS_MAX].rstrip()
+
+
+def name_cause(text: str) -> str:
+    """Return the type of an error with its innermost frame, which tells two bugs with one exception apart."""
+    exception, frames = split_error(text)
+    return " at ".join([classify_error(exception), *frames[:1]])
 
 
 class LooseSearch:

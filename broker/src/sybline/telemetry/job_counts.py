@@ -1,5 +1,7 @@
 """The counts and times of one job name on one member: since its start, and for each minute of the last hour."""
 
+import math
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
 from operator import add, sub
@@ -20,7 +22,10 @@ ACKED, REPUBLISHED, REQUEUED, FAILED, UNKNOWN = range(5)
 # Each histogram has the count of each bucket, and then the sum of each. The sums make the percentiles more exact.
 WAIT: Final = 5
 RUN: Final = WAIT + 2 * BUCKETS
-_TOTALS: Final = RUN + 2 * BUCKETS
+# The sums of squares come last, because members of release 0.8.0 lack them. Their units keep them within 64 bits.
+_SQUARES: Final = {WAIT: RUN + 2 * BUCKETS, RUN: RUN + 3 * BUCKETS}
+_SQUARE_UNITS: Final = (*(max(1, each // 1_000) ** 2 for each in BOUNDS_MS), (10 * MINUTE_MS) ** 2)
+_TOTALS: Final = RUN + 4 * BUCKETS
 
 
 class Minute(NamedTuple):
@@ -74,16 +79,43 @@ class JobCounts:
         return list(map(sub, self.totals, self._before_hour)), minutes
 
 
+def observe(totals: list[int], at: int, duration_ms: int) -> None:
+    """Add a sample to WAIT or RUN."""
+    bucket = bisect_left(BOUNDS_MS, duration_ms)
+    totals[at + bucket] += 1
+    if duration_ms > 0:  # A job may run before its eta, and a member's estimate of log time may be behind.
+        totals[at + BUCKETS + bucket] += duration_ms
+        totals[_SQUARES[at] + bucket] += duration_ms * duration_ms // _SQUARE_UNITS[bucket]
+
+
 def read_histogram(totals: Sequence[int], at: int) -> tuple[Sequence[int], Sequence[int]]:
     """Return the counts and the sums of the buckets of WAIT or RUN."""
     return totals[at : at + BUCKETS], totals[at + BUCKETS : at + 2 * BUCKETS]
 
 
-def percentile_ms(totals: Sequence[int], at: int, percent: int) -> int:
-    """Return the mean of the bucket that holds a percentile of WAIT or RUN, or 0 without samples."""
+def median_ms(totals: Sequence[int], at: int) -> int:
+    """Return the mean of the bucket that holds the median of WAIT or RUN, which must have samples."""
     counts, sums_ms = read_histogram(totals, at)
-    rank = sum(counts) * percent / 100
-    for count, sum_ms in zip(counts, sums_ms, strict=True):
-        if count and (rank := rank - count) <= 0:
-            return sum_ms // count
-    return 0
+    bucket, _ = _find_percentile(counts, 50)
+    return sums_ms[bucket] // counts[bucket]
+
+
+def p95_ms(totals: Sequence[int], at: int) -> int:
+    """Return the highest p95 that the mean and the variance of its bucket allow, by Cantelli's inequality.
+
+    The mean alone would hide a tail, and the bucket's bound would overstate a job that always takes the same time.
+    """
+    counts, sums_ms = read_histogram(totals, at)
+    bucket, below = _find_percentile(counts, 95)
+    count, mean_ms = counts[bucket], sums_ms[bucket] / counts[bucket]
+    squares = totals[_SQUARES[at] + bucket] * _SQUARE_UNITS[bucket] if len(totals) >= _TOTALS else 0
+    variance = max(0.0, squares / count - mean_ms**2)
+    return round(min((mean_ms + math.sqrt(variance * below / (count - below)), *BOUNDS_MS[bucket : bucket + 1])))
+
+
+def _find_percentile(counts: Sequence[int], percent: int) -> tuple[int, int]:
+    """Return the bucket that holds a percentile, and how many of its samples rank below that."""
+    bucket, below = 0, math.ceil(sum(counts) * percent / 100) - 1
+    while below >= counts[bucket]:
+        bucket, below = bucket + 1, below - counts[bucket]
+    return bucket, below

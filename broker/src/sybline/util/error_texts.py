@@ -1,25 +1,106 @@
-"""Describes an exception for the error text of a nack or reject."""
+"""The error text of a nack or reject: an exception, and the application's last frames, innermost first.
 
-import traceback
-from collections.abc import Iterator
+KeyError: 'id'
+  at shop/tasks.py:12 in read_address
+  at shop/tasks.py:31 in send_invoice
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from traceback import format_exception_only, walk_tb
+from types import TracebackType
+from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.util.text import cut_to_bytes
 
+_FRAMES_MAX: Final = 4
+_FRAMES_BYTES_MAX: Final = limits.NACK_ERROR_BYTES_MAX // 2
+_NAME_BYTES_MAX: Final = 100  # Of a file or a function, so that the innermost frame always fits.
+_AT: Final = "\n  at "
+_FRAME: Final = re.compile(r".+:\d+ in .+")
+_INSTALLED: Final = re.compile(r"/(?:site|dist)-packages/([^/]+)")
+_STANDARD_LIBRARY: Final = re.compile(r"/lib(?:64)?/(?:python|pypy)3[^/]*/|/Lib/|^<frozen ")
+_OWN_FOLDER: Final = f"{Path(__file__).parents[1].as_posix()}/"
+# These packages call jobs, or wrap them.
+_RUNNERS: Final = frozenset(
+    (
+        *("sybline", "celery", "billiard", "kombu", "dramatiq", "gevent", "eventlet", "asgiref", "django"),
+        *("sentry_sdk", "opentelemetry", "ddtrace", "newrelic", "wrapt", "tenacity"),
+    )
+)
 
-def describe_error(error: BaseException | str | None) -> str:
-    """Return the text for an error: an exception's type and message, as the end of its traceback shows them."""
-    if isinstance(error, BaseException):
-        error = "\n".join(dict.fromkeys(_describe_exceptions(error)))
-    if not isinstance(error, str | None):
+
+class Frame(NamedTuple):
+    """One call in a traceback."""
+
+    path: str
+    line: int
+    function: str
+
+
+def describe_error(error: BaseException | str | None, traceback: TracebackType | None = None) -> str:
+    """Return the text for an error. It has neither source code nor local variables.
+
+    `traceback` is for an exception that has lost its own on the way from another process, and may be billiard's copy.
+    """
+    if isinstance(error, str | None):
+        return _cut(error or "", limits.NACK_ERROR_BYTES_MAX)
+    if not isinstance(error, BaseException):
         raise TypeError(f"error must be an exception or a string, not {type(error).__name__}")
-    return cut_to_bytes((error or "").encode(errors="backslashreplace").decode(), limits.NACK_ERROR_BYTES_MAX)
+    members = list(_list_exceptions(error))
+    text = "\n".join(dict.fromkeys("".join(format_exception_only(each)).strip() for each in members))
+    calls = walk_tb(members[0].__traceback__ or error.__traceback__ or traceback)
+    return add_frames(text, (Frame(each.f_code.co_filename, line or 0, each.f_code.co_name) for each, line in calls))
 
 
-def _describe_exceptions(error: BaseException) -> Iterator[str]:
-    """Yield the text of an exception, or those of a group's members: a TaskGroup's own text names no cause."""
+def add_frames(exception: str, frames: Iterable[Frame]) -> str:
+    """Return an error text with the application's last frames. `frames` is a whole traceback, outermost first."""
+    known = [each._replace(path=each.path.replace("\\", "/")) for each in frames if each.line > 0]
+    lines = ""
+    for path, line, function in list(dict.fromkeys(reversed(_select_application(known))))[:_FRAMES_MAX]:
+        file = "/".join(path.split("/")[-2:])  # The folders above differ between machines and deployments.
+        more = f"{lines}{_AT}{_cut(file, _NAME_BYTES_MAX)}:{line} in {_cut(function, _NAME_BYTES_MAX)}"
+        if len(more.encode()) > _FRAMES_BYTES_MAX:
+            break
+        lines = more
+    return _cut(exception, limits.NACK_ERROR_BYTES_MAX - len(lines.encode())) + lines
+
+
+def split_error(text: str) -> tuple[str, list[str]]:
+    """Return the exception of an error text, and its frames, such as "shop/tasks.py:12 in read_address"."""
+    parts = text.split(_AT)
+    first = len(parts)
+    while first > 1 and _FRAME.fullmatch(parts[first - 1]):
+        first -= 1
+    return _AT.join(parts[:first]), parts[first:]
+
+
+def _select_application(frames: Sequence[Frame]) -> list[Frame]:
+    """Return the frames that are not installed, and those of the first package that a runner has called.
+
+    That package is the application, if it was installed like a library.
+    """
+    packages = [(package, each) for each in frames if (package := _find_package(each.path)) is not None]
+    return [each for package, each in packages if package in ("", packages[0][0])]
+
+
+def _find_package(path: str) -> str | None:
+    """Return the installed package that has a file, "" if there is none, and None for Python's or a runner's file."""
+    if found := _INSTALLED.search(path):
+        return None if found[1] in _RUNNERS else found[1]
+    return None if path.startswith(_OWN_FOLDER) or _STANDARD_LIBRARY.search(path) else ""
+
+
+def _cut(text: str, bytes_max: int) -> str:
+    return cut_to_bytes(text.encode(errors="backslashreplace").decode(), bytes_max)
+
+
+def _list_exceptions(error: BaseException) -> Iterator[BaseException]:
+    """Yield an exception, or a group's members: a TaskGroup's own text names no cause."""
     if isinstance(error, BaseExceptionGroup):
         for each in error.exceptions:
-            yield from _describe_exceptions(each)
+            yield from _list_exceptions(each)
     else:
-        yield "".join(traceback.format_exception_only(error)).strip()
+        yield error

@@ -223,7 +223,7 @@ class QueueDefinition(_message.Message):
     def __init__(self, type: _Optional[str] = ..., durable: _Optional[bool] = ..., arguments: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., defaults: _Optional[_Union[PartialLimits, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms", "protocol", "rate", "reader", "automatic_acks", "timeout_ms")
+    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms", "protocol", "rate", "reader", "automatic_acks", "timeout_ms", "client_name")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -237,6 +237,7 @@ class Consumer(_message.Message):
     READER_FIELD_NUMBER: _ClassVar[int]
     AUTOMATIC_ACKS_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     session: str
     username: str
     address: str
@@ -250,7 +251,8 @@ class Consumer(_message.Message):
     reader: str
     automatic_acks: bool
     timeout_ms: int
-    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., protocol: _Optional[str] = ..., rate: _Optional[float] = ..., reader: _Optional[str] = ..., automatic_acks: _Optional[bool] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    client_name: str
+    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., protocol: _Optional[str] = ..., rate: _Optional[float] = ..., reader: _Optional[str] = ..., automatic_acks: _Optional[bool] = ..., timeout_ms: _Optional[int] = ..., client_name: _Optional[str] = ...) -> None: ...
 
 class QueueLimits(_message.Message):
     __slots__ = ("messages", "bytes", "deliveries")
@@ -704,7 +706,7 @@ class PeekMessagesResponse(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[StoredMessage, _Mapping]]] = ..., next: _Optional[int] = ...) -> None: ...
 
 class StoredMessage(_message.Message):
-    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset", "destination", "priority", "group", "ready_at_ms", "expires_at_ms", "job", "job_id", "error", "call")
+    __slots__ = ("id", "state", "body", "size", "failures", "age_ms", "headers", "dead_letter", "session", "body_offset", "destination", "priority", "group", "ready_at_ms", "expires_at_ms", "job", "job_id", "error", "call", "frames", "job_state", "failed_attempts", "at_ms", "running")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -724,6 +726,11 @@ class StoredMessage(_message.Message):
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
+    FRAMES_FIELD_NUMBER: _ClassVar[int]
+    JOB_STATE_FIELD_NUMBER: _ClassVar[int]
+    FAILED_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
     id: int
     state: MessageState
     body: bytes
@@ -743,10 +750,27 @@ class StoredMessage(_message.Message):
     job_id: str
     error: str
     call: str
-    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ..., destination: _Optional[_Union[_streams_pb2.Destination, _Mapping]] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., ready_at_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., error: _Optional[str] = ..., call: _Optional[str] = ...) -> None: ...
+    frames: _containers.RepeatedScalarFieldContainer[str]
+    job_state: str
+    failed_attempts: int
+    at_ms: int
+    running: RunningJob
+    def __init__(self, id: _Optional[int] = ..., state: _Optional[_Union[MessageState, str]] = ..., body: _Optional[bytes] = ..., size: _Optional[int] = ..., failures: _Optional[int] = ..., age_ms: _Optional[int] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., session: _Optional[str] = ..., body_offset: _Optional[int] = ..., destination: _Optional[_Union[_streams_pb2.Destination, _Mapping]] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., ready_at_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., error: _Optional[str] = ..., call: _Optional[str] = ..., frames: _Optional[_Iterable[str]] = ..., job_state: _Optional[str] = ..., failed_attempts: _Optional[int] = ..., at_ms: _Optional[int] = ..., running: _Optional[_Union[RunningJob, _Mapping]] = ...) -> None: ...
+
+class RunningJob(_message.Message):
+    __slots__ = ("worker", "since_ms", "stop_command", "stop_advice")
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    STOP_COMMAND_FIELD_NUMBER: _ClassVar[int]
+    STOP_ADVICE_FIELD_NUMBER: _ClassVar[int]
+    worker: str
+    since_ms: int
+    stop_command: str
+    stop_advice: str
+    def __init__(self, worker: _Optional[str] = ..., since_ms: _Optional[int] = ..., stop_command: _Optional[str] = ..., stop_advice: _Optional[str] = ...) -> None: ...
 
 class MessageFilter(_message.Message):
-    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error", "error_type")
+    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error", "error_type", "since_ms", "until_ms", "cause", "job_state")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -764,6 +788,10 @@ class MessageFilter(_message.Message):
     SESSION_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     ERROR_TYPE_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    JOB_STATE_FIELD_NUMBER: _ClassVar[int]
     group: str
     headers: _containers.ScalarMap[str, str]
     states: _containers.RepeatedScalarFieldContainer[MessageState]
@@ -774,7 +802,11 @@ class MessageFilter(_message.Message):
     session: str
     error: str
     error_type: str
-    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ..., error_type: _Optional[str] = ...) -> None: ...
+    since_ms: int
+    until_ms: int
+    cause: str
+    job_state: str
+    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ..., error_type: _Optional[str] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., cause: _Optional[str] = ..., job_state: _Optional[str] = ...) -> None: ...
 
 class ScanProgress(_message.Message):
     __slots__ = ("complete", "cursor", "first_cursor", "scanned", "total")
@@ -791,7 +823,7 @@ class ScanProgress(_message.Message):
     def __init__(self, complete: _Optional[bool] = ..., cursor: _Optional[str] = ..., first_cursor: _Optional[str] = ..., scanned: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class FindMessagesRequest(_message.Message):
-    __slots__ = ("name", "filter", "cursor", "page_size", "body_bytes_max", "start", "loose", "words")
+    __slots__ = ("name", "filter", "cursor", "page_size", "body_bytes_max", "start", "loose", "words", "newest_first")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
@@ -800,6 +832,7 @@ class FindMessagesRequest(_message.Message):
     START_FIELD_NUMBER: _ClassVar[int]
     LOOSE_FIELD_NUMBER: _ClassVar[int]
     WORDS_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIRST_FIELD_NUMBER: _ClassVar[int]
     name: str
     filter: MessageFilter
     cursor: str
@@ -808,7 +841,8 @@ class FindMessagesRequest(_message.Message):
     start: str
     loose: bool
     words: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., start: _Optional[str] = ..., loose: _Optional[bool] = ..., words: _Optional[_Iterable[str]] = ...) -> None: ...
+    newest_first: bool
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., start: _Optional[str] = ..., loose: _Optional[bool] = ..., words: _Optional[_Iterable[str]] = ..., newest_first: _Optional[bool] = ...) -> None: ...
 
 class FindMessagesResponse(_message.Message):
     __slots__ = ("messages", "progress")
@@ -989,12 +1023,14 @@ class Schedule(_message.Message):
     def __init__(self, queue: _Optional[str] = ..., name: _Optional[str] = ..., last_run_at_ms: _Optional[int] = ..., next_run_at_ms: _Optional[int] = ..., runs: _Optional[int] = ..., skipped: _Optional[int] = ..., gaps: _Optional[int] = ..., overdue_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
 
 class ListJobFiguresRequest(_message.Message):
-    __slots__ = ("name", "with_minutes")
+    __slots__ = ("name", "with_minutes", "with_warnings")
     NAME_FIELD_NUMBER: _ClassVar[int]
     WITH_MINUTES_FIELD_NUMBER: _ClassVar[int]
+    WITH_WARNINGS_FIELD_NUMBER: _ClassVar[int]
     name: str
     with_minutes: bool
-    def __init__(self, name: _Optional[str] = ..., with_minutes: _Optional[bool] = ...) -> None: ...
+    with_warnings: bool
+    def __init__(self, name: _Optional[str] = ..., with_minutes: _Optional[bool] = ..., with_warnings: _Optional[bool] = ...) -> None: ...
 
 class ListJobFiguresResponse(_message.Message):
     __slots__ = ("jobs", "gaps", "queues", "now_ms", "total")
@@ -1011,7 +1047,7 @@ class ListJobFiguresResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[JobFigures, _Mapping]]] = ..., gaps: _Optional[_Iterable[_Union[JobFiguresGap, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., now_ms: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class JobFigures(_message.Message):
-    __slots__ = ("queue", "job", "others", "done", "retried", "failed", "unknown", "wait", "run", "minutes")
+    __slots__ = ("queue", "job", "others", "done", "retried", "failed", "unknown", "wait", "run", "minutes", "warnings")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
     OTHERS_FIELD_NUMBER: _ClassVar[int]
@@ -1022,6 +1058,7 @@ class JobFigures(_message.Message):
     WAIT_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     MINUTES_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     job: str
     others: bool
@@ -1032,7 +1069,18 @@ class JobFigures(_message.Message):
     wait: JobTimes
     run: JobTimes
     minutes: _containers.RepeatedCompositeFieldContainer[JobMinute]
-    def __init__(self, queue: _Optional[str] = ..., job: _Optional[str] = ..., others: _Optional[bool] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., unknown: _Optional[int] = ..., wait: _Optional[_Union[JobTimes, _Mapping]] = ..., run: _Optional[_Union[JobTimes, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[JobMinute, _Mapping]]] = ...) -> None: ...
+    warnings: _containers.RepeatedCompositeFieldContainer[JobWarning]
+    def __init__(self, queue: _Optional[str] = ..., job: _Optional[str] = ..., others: _Optional[bool] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., unknown: _Optional[int] = ..., wait: _Optional[_Union[JobTimes, _Mapping]] = ..., run: _Optional[_Union[JobTimes, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[JobMinute, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[JobWarning, _Mapping]]] = ...) -> None: ...
+
+class JobWarning(_message.Message):
+    __slots__ = ("job_state", "jobs", "text")
+    JOB_STATE_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    job_state: str
+    jobs: int
+    text: str
+    def __init__(self, job_state: _Optional[str] = ..., jobs: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
 
 class JobTimes(_message.Message):
     __slots__ = ("count", "p50_ms", "p95_ms")

@@ -82,8 +82,7 @@ def _describe(queue: str, name: str | None, sums: JobSums) -> pb.JobFigures:
 def _describe_times(totals: list[int], at: int) -> pb.JobTimes | None:
     if not (count := sum(job_counts.read_histogram(totals, at)[0])):
         return None
-    p50_ms, p95_ms = (job_counts.percentile_ms(totals, at, percent) for percent in (50, 95))
-    return pb.JobTimes(count=count, p50_ms=p50_ms, p95_ms=p95_ms)
+    return pb.JobTimes(count=count, p50_ms=job_counts.median_ms(totals, at), p95_ms=job_counts.p95_ms(totals, at))
 
 
 def _describe_minute(minute: Minute) -> pb.JobMinute:

@@ -15,6 +15,8 @@ from sybline.service.audit import ScanAudit
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.errors import call_error
+from sybline.service.job_states import explain_stop, read_time_ms
+from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
 from sybline.service.message_filter import MessageFilter
 from sybline.service.scans import Scan
@@ -59,6 +61,7 @@ class MessageAdministration:
         self._api_context, self._gate = services.api_context, services.gate
         self._log, self._machine = services.api_context.log, services.api_context.machine
         self._bodies, self._scanner = services.bodies, services.scanner
+        self._directory = services.directory
 
     # --- reads ---
     async def peek_messages(self, call: Call, request: pb.PeekMessagesRequest) -> bytes:
@@ -106,17 +109,26 @@ class MessageAdministration:
         deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         numbers = {each.position: number for number, each in enumerate(page)}
         shown, size = list[pb.StoredMessage](), 0
-        async for read in self._bodies.read(
-            call.caller.queue_key(request.name), deliveries, within_s=call.remaining_s()
-        ):
+        key = call.caller.queue_key(request.name)
+        workers = await self._directory.name_clients(call, key, {each.holder for each in page if each.holder})
+        async for read in self._bodies.read(key, deliveries, within_s=call.remaining_s()):
             for row in read.rows:
-                message = describe_content(row.bodies, row.headers, row.routing, request)
-                self._add_state(message, page[numbers[row.position]])
+                peeked = page[numbers[row.position]]
+                message = describe_content(row.bodies, row.headers, row.routing, request, peeked)
+                self._add_state(message, peeked)
+                if peeked.holder:
+                    content = MessageContent(row.bodies, row.headers, row.routing.group)
+                    message.running.CopyFrom(self._describe_run(peeked, content, workers[peeked.holder]))
                 size += message.ByteSize()
                 if shown and size > _RESPONSE_BYTES_MAX:
                     return shown, numbers[row.position]
                 shown.append(message)
         return shown, len(page)
+
+    def _describe_run(self, peeked: PeekedMessage, content: MessageContent, worker: str) -> pb.RunningJob:
+        command, advice = explain_stop(content, worker, peeked.position)
+        since_ms = wall_time(self._api_context)(peeked.leased_ms)
+        return pb.RunningJob(worker=worker, since_ms=since_ms, stop_command=command, stop_advice=advice)
 
     def _add_state(self, message: pb.StoredMessage, peeked: PeekedMessage) -> None:
         info = peeked.dead_letter_info
@@ -131,7 +143,7 @@ class MessageAdministration:
                 session=peeked.holder.hex(),
                 ready_at_ms=peeked.ready_at_ms,
                 expires_at_ms=peeked.expires_at_ms,
-                error=peeked.error,  # Unless it is empty, it replaces the one that a framework has recorded.
+                at_ms=wall_time(self._api_context)(read_time_ms(peeked)),
             )
         )
 

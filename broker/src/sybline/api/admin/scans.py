@@ -21,9 +21,11 @@ from sybline.service.audit import ScanAudit
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
+from sybline.service.job_states import POSSIBLE_STATES
 from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
 from sybline.service.message_filter import (
+    CAUSE,
     ERROR_TEXT,
     ERROR_TYPE,
     REASONS,
@@ -44,7 +46,8 @@ from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 _STATES_BY_NUMBER: Final = {number: state for state, number in STATES.items()}
-_TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error", "error_type")
+_TEXT_CONDITIONS: Final = ("group", "reason", "contains", "job", "job_id", "session", "error", "error_type", "cause")
+_WITH_EXAMPLES: Final = frozenset((ERROR_TYPE, CAUSE))
 _WAITING_STATES: Final = (STATES[SCHEDULED], STATES[DELAYED])
 _ENCODED: Final = "encoded"
 _GROUPS_SHOWN: Final = 10
@@ -72,19 +75,24 @@ class ScanMethods:
         """Return the next matching messages."""
         wanted, page_size = _read_search(request), read_page_size(request.page_size)
         scan = await self._begin(call, request, request.name, request.cursor)
+        if request.newest_first and scan.is_stream:
+            raise invalid("newest_first", "a stream is searched from its oldest message; give a start instead")
+        if request.newest_first:
+            scan.start_at_tail()
         if request.start and not request.cursor:
             scan.place = self._streams.seek(call, request.name, request.start)
         found: list[Match] = []
         with self._scanner.admit():
             async for matches in scan.slices(wanted):
-                found += matches
+                found += reversed(matches) if request.newest_first else matches
                 if len(found) >= page_size:
                     break
         ids = [each.id for each in found[:page_size]]
         describe = self._streams.describe if scan.is_stream else self._messages.describe
         messages, done = await describe(call, request.name, ids, request.body_bytes_max)
         if done < len(found):
-            scan.scanned, scan.place = scan.scanned - (len(found) - done), found[done].place
+            scan.scanned -= len(found) - done
+            scan.continue_at(found[done])
         return pb.FindMessagesResponse(messages=messages, progress=_describe_progress(scan)).SerializeToString()
 
     async def count_messages(self, call: Call, request: pb.CountMessagesRequest) -> bytes:
@@ -92,7 +100,7 @@ class ScanMethods:
         wanted, fields = _read_filter(request.filter), find_counted_fields(request.by)
         scan = await self._begin(call, request, request.name, request.cursor)
         matched, tallies = 0, [_Tally(each.name) for each in fields]
-        if ERROR_TYPE in request.by:
+        if _WITH_EXAMPLES.intersection(request.by):
             fields.append(ERROR_TEXT)  # For the examples.
         with self._scanner.admit():
             async for matches in scan.slices(wanted, fields):
@@ -115,7 +123,7 @@ class ScanMethods:
             advice = "a purge; lower its retention, or delete it"
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, (advice,)))
         # A consumer may take a message between the scan and the commit. It then stays, unless it still matches.
-        with_leased = request.leased and (not wanted.states or LEASED in wanted.states)
+        with_leased = request.leased and (not wanted.possible_states or LEASED in wanted.possible_states)
         response, audited = pb.PurgeMatchingResponse(), ScanAudit(wanted.describe())
         why_kept = CountedField("kept", partial(_why_kept, wanted, with_leased, request.decode))
         with self._scanner.admit():
@@ -259,8 +267,10 @@ class _Tally:
         self._bytes = self._cut = 0
 
     def add(self, matches: Sequence[Match], number: int) -> None:
-        """Count the value with this number. For the types of errors, a match's last value is the whole error."""
-        examples = {each.values[number]: each.values[-1] for each in matches[::-1]} if self._name == ERROR_TYPE else {}
+        """Count the value with this number. For types and causes, a match's last value is the whole error."""
+        examples = (
+            {each.values[number]: each.values[-1] for each in matches[::-1]} if self._name in _WITH_EXAMPLES else {}
+        )
         for value, messages in Counter(each.values[number] for each in matches).items():
             example = examples.get(value, "")
             if value in self._counts or self._admit(len((value + example).encode())):
@@ -280,6 +290,13 @@ class _Tally:
         tally.by, tally.cut = self._name, self._cut
         for value, messages in self._counts.most_common():
             tally.values.add(value=value, messages=messages, example=self._examples[value] or None)
+
+
+def _check_times(given: pb.MessageFilter) -> None:
+    if given.HasField("since_ms") and not given.since_ms:
+        raise invalid("filter", "filter.since_ms is 0; leave it out to select any time")
+    if given.HasField("until_ms") and given.until_ms <= given.since_ms:
+        raise invalid("filter", "the filter selects no time: until must be later than since")
 
 
 def _describe_progress(scan: Scan) -> pb.ScanProgress:
@@ -310,6 +327,10 @@ def _read_filter(given: pb.MessageFilter, *, instead: str = "") -> MessageFilter
         check_header_name(name, "filter")
     if unknown := [each for each in given.states if each not in _STATES_BY_NUMBER]:
         raise invalid("filter", "filter.states has the unknown state {}", unknown[0])
+    if given.HasField("job_state") and given.job_state not in POSSIBLE_STATES:
+        states = TrustedText(", ".join(POSSIBLE_STATES))
+        raise invalid("filter", "a queue has no job in the state {}; the states are {}", given.job_state, states)
+    _check_times(given)
     wanted = MessageFilter(
         given.group,
         tuple(given.headers.items()),
@@ -321,6 +342,10 @@ def _read_filter(given: pb.MessageFilter, *, instead: str = "") -> MessageFilter
         read_session_id(given.session, field="filter.session") if given.session else b"",
         given.error,
         given.error_type,
+        cause=given.cause,
+        job_state=given.job_state,
+        since_ms=given.since_ms,
+        until_ms=given.until_ms,
     )
     if instead and wanted == MessageFilter():
         raise invalid("filter", "the filter has no condition; {} acts on all messages", TrustedText(instead))

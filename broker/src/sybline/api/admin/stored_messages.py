@@ -5,8 +5,11 @@ from typing import Final
 from sybline import limits
 from sybline.service.header_sets import read_header_set
 from sybline.service.job_calls import describe_call
+from sybline.service.job_states import count_failed_attempts, read_job_state
 from sybline.service.jobs import MessageContent
 from sybline.state_machine.metadata.routing import RoutingMetadata
+from sybline.state_machine.queues.peeking import PeekedMessage
+from sybline.util.error_texts import split_error
 from sybline.v1 import queues_pb2 as pb
 
 BODIES_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2  # Per response. It leaves room for the other fields.
@@ -18,10 +21,15 @@ def shown_body_bytes(request: pb.PeekMessagesRequest) -> int:
 
 
 def describe_content(
-    body: bytes | memoryview, headers: bytes, routing: RoutingMetadata, request: pb.PeekMessagesRequest
+    body: bytes | memoryview,
+    headers: bytes,
+    routing: RoutingMetadata,
+    request: pb.PeekMessagesRequest,
+    peeked: PeekedMessage | None = None,
 ) -> pb.StoredMessage:
     """Return a message with the requested range of its body. The caller adds what the state knows of it."""
     content = MessageContent(body, headers, routing.group)
+    error, frames = split_error((peeked and peeked.error) or content.error())
     return pb.StoredMessage(
         body=bytes(body[request.body_offset : request.body_offset + shown_body_bytes(request)]),
         body_offset=request.body_offset,
@@ -31,6 +39,9 @@ def describe_content(
         group=routing.group,
         job=content.job(),
         job_id=content.job_id(),
-        error=content.error(),
+        error=error,
+        frames=frames,
+        job_state=None if peeked is None else read_job_state(peeked, content),
+        failed_attempts=None if peeked is None else count_failed_attempts(peeked, content),
         call=describe_call(content) or None,
     )

@@ -95,6 +95,7 @@ class StreamAdministration:
         message = describe_content(body, row.headers, row.routing, request)
         message.id, message.state, message.size = offset, pb.MESSAGE_STATE_RETAINED, row.size
         message.age_ms = max(0, self._now_ms() + self._machine().log_time_converter.timer_offset_ms - run.entered_ms)
+        message.at_ms = self._machine().log_time_converter.timer_to_wall(run.entered_ms)
         if info is not None:
             message.dead_letter.CopyFrom(dead_letter_to_proto(info, wall_time(self._api_context)))
         return message

@@ -1,10 +1,13 @@
 """The flags that make a message filter, for `sybline queues peek`, `count`, `purge` and `redrive`."""
 
 import argparse
+import time
+from datetime import UTC, datetime
 from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
+from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
@@ -25,10 +28,18 @@ _TEXTS: Final = {
     "group": ("NAME", "the message is in this group"),
     "contains": ("TEXT", "the body, a header or the error contains this text"),
     "error": ("TEXT", "its error contains this text"),
-    "error_type": ("TYPE", "its error has this type, as `count --by error` shows it"),
+    "error_type": ("TYPE", "its error has this type, as `count --by error_type` shows it"),
+    "cause": ("CAUSE", "its error has this type and was raised in this line, as `count --by cause` shows it"),
+    "job_state": ("STATE", "the job is waiting, scheduled, running, retrying or failed"),
     "reason": ("REASON", "it was dead-lettered for this reason: delivery_limit, discarded, expired or overflow"),
     "session": ("ID", "this session holds it unacked; see `sybline sessions list`"),
 }
+_TIME_FORMS: Final = "an age such as 2h, or a time with its zone such as 2030-01-31T08:00Z"
+_TIMES: Final = {
+    "since": f"it failed, or else entered the queue, at this time or later: {_TIME_FORMS}",
+    "until": "the same, before this time",
+}
+_TIME_MS_MAX: Final = 253_370_764_800_000  # The year 9999.
 _TRIMMED: Final = ("reason", "session")
 
 
@@ -40,6 +51,8 @@ def add_filter_flags(parser: Any) -> None:
     for name, (metavar, text) in _TEXTS.items():
         options: dict[str, Any] = {} if name in _TRIMMED else {"type": require_utf8}
         group.add_argument(_flag(name), metavar=metavar, help=text, **options)
+    for name, text in _TIMES.items():
+        group.add_argument(_flag(name), type=parse_time_ms, metavar="TIME", help=text)
     group.add_argument(
         "--header",
         action="append",
@@ -61,6 +74,23 @@ def _flag(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
+def parse_time_ms(text: str) -> int:
+    """Return the Unix time that a flag names. An age counts back from now."""
+    if not text.isdecimal() and (age_ms := parse_duration_ms(text, is_age=True)) is not None:
+        return max(1, time.time_ns() // 1_000_000 - age_ms)
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        raise argparse.ArgumentTypeError(f"must be {_TIME_FORMS}, not {text!a:.60}")
+    return min(max(1, round(moment.timestamp() * 1000)), _TIME_MS_MAX)
+
+
+def _format_time(at_ms: int) -> str:
+    return datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds") if at_ms else ""
+
+
 def _parse_header(text: str) -> tuple[str, str]:
     name, _, value = require_utf8(text).partition("=")
     if not (name and value):  # An unset shell variable must not select anything.
@@ -71,6 +101,7 @@ def _parse_header(text: str) -> tuple[str, str]:
 def read_filter(arguments: argparse.Namespace) -> pb.MessageFilter:
     """Return the filter that the flags describe."""
     texts = {name: getattr(arguments, name) for name in _TEXTS}
+    texts |= {f"{name}_ms": getattr(arguments, name) for name in _TIMES}
     return pb.MessageFilter(headers=dict(arguments.header), states=[_STATES[each] for each in arguments.state], **texts)
 
 
@@ -88,6 +119,7 @@ def list_conditions(wanted: pb.MessageFilter) -> set[str]:
 def format_filter(wanted: pb.MessageFilter) -> str:
     """Return a filter as flags for a shell, each after a space."""
     flags = [(_flag(name), getattr(wanted, name)) for name in _TEXTS]
+    flags += [(_flag(name), _format_time(getattr(wanted, f"{name}_ms"))) for name in _TIMES]
     flags += [("--header", f"{name}={value}") for name, value in sorted(wanted.headers.items())]
     flags += [("--state", STATE_LABELS[each]) for each in wanted.states]
     return "".join(f" {flag}{'=' if value[0] == '-' else ' '}{_quote(value)}" for flag, value in flags if value)

@@ -22,7 +22,7 @@ from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 _REDRIVE_BATCH: Final = 5_000  # A member moves this many in less than a second.
-_ERROR_TYPE: Final = "error_type"
+_ERROR_GROUPS: Final = ("cause", "error_type")  # Members before release 0.9.0 know only the second.
 _EXAMPLE_CHARACTERS: Final = 100
 _REDRIVABLE: Final = (pb.MESSAGE_STATE_READY, pb.MESSAGE_STATE_BLOCKED)
 
@@ -43,7 +43,7 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show a page of messages, and the command for the next page."""
     wanted = read_filter(arguments)
     response: pb.PeekMessagesResponse | pb.FindMessagesResponse
-    if arguments.cursor or list_conditions(wanted) - {"session"}:
+    if arguments.cursor or arguments.newest_first or list_conditions(wanted) - {"session"}:
         response = await _find(client, arguments, wanted)
         more, none = response.progress.cursor and f"--cursor {response.progress.cursor}", "no message matches"
     else:
@@ -59,7 +59,8 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000) or [none]
     if more:
         queue = format_queue_arguments(arguments, arguments.name)
-        lines.append(f"more: sybline queues peek {queue}{format_filter(wanted)} {more}")
+        order = " --newest-first" if arguments.newest_first else ""
+        lines.append(f"more: sybline queues peek {queue}{format_filter(wanted)}{order} {more}")
     return CommandResult(response, "\n".join(lines))
 
 
@@ -69,7 +70,12 @@ async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFi
             "--after does not apply to a filter; continue with the --cursor that the previous page printed"
         )
     request = pb.FindMessagesRequest(
-        name=arguments.name, filter=wanted, cursor=arguments.cursor, page_size=arguments.count, start=arguments.start
+        name=arguments.name,
+        filter=wanted,
+        cursor=arguments.cursor,
+        page_size=arguments.count,
+        start=arguments.start,
+        newest_first=arguments.newest_first,
     )
     found = pb.FindMessagesResponse()
 
@@ -91,7 +97,7 @@ async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
     for name, values in counts.values.items():
         top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[: arguments.top]
         others, cut = values.total() - sum(messages for _, messages in top), counts.cut[name]
-        examples = counts.examples if name == _ERROR_TYPE else {}
+        examples = counts.examples if name in _ERROR_GROUPS else {}
         shown = [
             {"value": value, "messages": messages} | ({"example": examples[value]} if value in examples else {})
             for value, messages in top
@@ -112,15 +118,16 @@ async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 async def _count_by(client: MemberClient, arguments: Namespace) -> Counts:
-    """A table groups errors by type, unless the filter names one. JSON keeps the whole texts, which scripts read."""
+    """A table groups errors by cause, unless the filter names one. JSON keeps the whole texts, which scripts read."""
     wanted = read_filter(arguments)
-    if "error" in arguments.by and arguments.output != "json" and not wanted.error_type:
-        by = [_ERROR_TYPE if each == "error" else each for each in arguments.by]
-        try:
-            return await count_matches(client, arguments, arguments.name, wanted, by)
-        except CallFailed as error:
-            if "cannot count by" not in str(error) or _ERROR_TYPE in str(error).partition(";")[2]:
-                raise
+    if "error" in arguments.by and arguments.output != "json" and not (wanted.error_type or wanted.cause):
+        for field in _ERROR_GROUPS:
+            by = [field if each == "error" else each for each in arguments.by]
+            try:
+                return await count_matches(client, arguments, arguments.name, wanted, by)
+            except CallFailed as error:
+                if "cannot count by" not in str(error) or field in str(error).partition(";")[2]:
+                    raise
         print_diagnostics(["this member is before 0.8.0, and cannot group errors by type"], kind="note: ")
     return await count_matches(client, arguments, arguments.name, wanted, arguments.by)
 

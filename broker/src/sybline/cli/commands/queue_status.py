@@ -69,6 +69,7 @@ def consumer_lines(queue: pb.Queue) -> list[str]:
 def _consumer_row(consumer: pb.Consumer, *, is_reader: bool) -> dict[str, str]:
     return {
         "CONSUMER": consumer.username or "-",
+        "NAME": consumer.client_name,
         "ADDRESS": consumer.address or "-",
         "MEMBER": consumer.member or "-",
         "KIND": f"{consumer.protocol.upper()} {_KINDS.get(consumer.kind, '')}".strip() or "-",

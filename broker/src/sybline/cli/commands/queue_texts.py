@@ -220,9 +220,12 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "GROUP": message.group,
         "STATE": STATE_LABELS[message.state],
         "AGE": format_duration(message.age_ms),
-        "FAILED": str((letter.failures + (letter.reason == "discarded")) or message.failures),  # A reject is one too.
+        "WORKER": message.running.worker,
+        "RUNNING": format_duration(max(0, now_ms - message.running.since_ms)) if message.running.since_ms else "",
+        "FAILED": str(count_failures(message)),
         "REASON": _describe_dead_letter_reasons(message),
         "ERROR": format_body_preview(message.error.encode(), _BODY_CHARACTERS),
+        "RAISED AT": message.frames[0] if message.frames else "",
         "DUE": _time_until(message.ready_at_ms, now_ms),
         "EXPIRES": _time_until(message.expires_at_ms, now_ms),
         "PRIORITY": _format_nonzero(message.priority),
@@ -231,6 +234,12 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "CALL": format_body_preview(message.call.encode(), _BODY_CHARACTERS),
         "BODY": "" if message.call else format_body_preview(message.body, _BODY_CHARACTERS) or "(empty)",
     }
+
+
+def count_failures(message: pb.StoredMessage) -> int:
+    """Return the failed attempts of a job. A member before release 0.9.0 reports only those of its last message."""
+    letter = message.dead_letter
+    return message.failed_attempts or (letter.failures + (letter.reason == "discarded")) or message.failures
 
 
 def _describe_dead_letter_reasons(message: pb.StoredMessage) -> str:

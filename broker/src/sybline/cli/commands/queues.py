@@ -312,6 +312,7 @@ QUEUES.command(
         "--after", type=integer_parser(0), default=0, help="continue at this position, which the previous page printed"
     ),
     argument("--cursor", default="", help="the same for a search with a filter"),
+    argument("--newest-first", action="store_true", help="start at the tail, where the latest failures are"),
     argument("--from", dest="start", **position_flag_kwargs("where to start in a stream")),
     add_filter_flags,
     examples=_SCAN_HELP,
@@ -321,7 +322,9 @@ QUEUES.command(
     "count messages, in total or by group, job, header, state or reason",
     _NAME,
     repeatable(
-        "--by", metavar="FIELD", help="group, job, state, reason, source, error, error_type or header:NAME; repeatable"
+        "--by",
+        metavar="FIELD",
+        help="group, job, state, job_state, reason, source, error, error_type, cause or header:NAME; repeatable",
     ),
     argument("--top", type=integer_parser(1), default=20, help="number of values to show (default: %(default)s)"),
     add_filter_flags,

@@ -39,6 +39,7 @@ class PeekedMessage(Struct, frozen=True):
     ready_at_ms: int = 0  # The wall time at which a delayed or scheduled message is ready.
     expires_at_ms: int = 0  # The wall time at which it expires, or 0.
     error: str = ""  # The latest error text of a nack or reject.
+    leased_ms: int = 0  # The log time at which a leased message was delivered.
 
 
 def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
@@ -64,6 +65,7 @@ def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b
                 calendar.timer_to_wall(span.deadline_ms) if state in (DELAYED, SCHEDULED) else 0,
                 0 if expiry is None else calendar.timer_to_wall(expiry[2]),
                 queue.error_of(key),
+                span.since_ms if state == LEASED else 0,
             )
 
 

@@ -53,6 +53,9 @@ class ScannedMessage(Struct, gc=False):
     group: int = 0  # The hash of its name.
     dead_letter_info: DeadLetterInfo | None = None
     error: str = ""
+    failures: int = 0
+    entered_ms: int = 0  # In log time, to the second.
+    leased_ms: int = 0  # When it was delivered, in log time. It has no meaning unless the message is leased.
 
 
 class ScanReads:
@@ -91,9 +94,10 @@ class ScanReads:
                 done, most = max(done, first + 1), most - 1
                 continue
             done = min(place + span.count, first + max(most, 1), bounds.end)
+            details = (state, span.size_bytes, 0, None, "", span.failures, span.entered_s * 1000, span.since_ms)
             for each in range(first, done):
                 keys.append(each + span.key - place)
-                listed.append(ScannedMessage(each, each, state, span.size_bytes))
+                listed.append(ScannedMessage(each, each, *details))
             most -= done - first
             if done < place + span.count:
                 break

@@ -1,0 +1,67 @@
+"""Describes a stored message in a job's words: its state, its attempts, its time, and how to stop it."""
+
+import re
+from shlex import quote
+from typing import Final, TypeAlias
+
+from sybline.service.jobs import FRAMEWORKS, MessageContent
+from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED
+from sybline.state_machine.queues.peeking import PeekedMessage
+from sybline.state_machine.queues.scanning import ScannedMessage
+from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY, RETAINED, SCHEDULED
+
+WAITING, RUNNING, RETRYING, FAILED = "waiting", "running", "retrying", "failed"
+# The states that the message of a job can have, by the state of the job.
+POSSIBLE_STATES: Final = {
+    WAITING: (READY, BLOCKED),
+    SCHEDULED: (SCHEDULED, DELAYED),
+    RUNNING: (LEASED,),
+    RETRYING: (READY, BLOCKED, SCHEDULED, DELAYED),
+    FAILED: (READY, BLOCKED, DELAYED, PARKED),
+}
+_DRAMATIQ_WORKER: Final = re.compile(r"dramatiq-([1-9][0-9]*)@(.+)")
+
+_Message: TypeAlias = PeekedMessage | ScannedMessage
+
+
+def read_job_state(message: _Message, content: MessageContent) -> str:
+    """Return a key of POSSIBLE_STATES, or "" for the message of a stream."""
+    if message.state in (LEASED, RETAINED):
+        return RUNNING if message.state == LEASED else ""
+    info = message.dead_letter_info
+    # A message that has expired into an exchange has usually only waited there.
+    if message.state == PARKED or (info and (info.route is None or info.reason in (DELIVERY_LIMIT, DISCARDED))):
+        return FAILED
+    if count_failed_attempts(message, content):
+        return RETRYING
+    return SCHEDULED if message.state in POSSIBLE_STATES[SCHEDULED] else WAITING
+
+
+def count_failed_attempts(message: _Message, content: MessageContent) -> int:
+    """Add up the failures that the framework, the source of a dead letter and this queue have counted."""
+    info = message.dead_letter_info
+    before = 0 if info is None else info.failures + (info.reason == DISCARDED)
+    return content.retries() + before + message.failures
+
+
+def read_time_ms(message: _Message) -> int:
+    """Return the log time that `since` and `until` compare."""
+    info = message.dead_letter_info
+    return info.last_failed_ms if info is not None and info.last_failed_ms else message.entered_ms
+
+
+def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple[str, str]:
+    """Return the shell command that stops a running job, or "", and what its user must know."""
+    job_id = content.job_id()
+    if content.framework() is FRAMEWORKS["Celery"] and job_id[:1].isalnum() and job_id.isprintable():
+        return (
+            f"celery -A APP control terminate SIGKILL {quote(job_id)}",
+            "APP is your application. This needs remote control and the prefork pool. The task does not run again.",
+        )
+    again = (
+        "Its unacked jobs then start again elsewhere. To prevent that for this one, first delete it: "
+        f"give `sybline queues purge` the flags --id {message_id} --unacked."
+    )
+    if found := _DRAMATIQ_WORKER.fullmatch(worker):
+        return f"kill -KILL {found[1]}", f"Run this on {found[2]}. It stops the whole worker. {again}"
+    return "", f"Stop the worker's process, because ending its session stops no job. {again}"
