@@ -135,6 +135,9 @@ lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions t
 	for extra in broker operator; do \
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
+	$(COMPILE) --extra celery --extra dramatiq --group comparison pyproject.toml -o requirements/comparison/base.txt
+	for group in celery-5.{3..6} celery-batches sentry-2.53; do \
+	  $(COMPILE) --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
 
 unit: sync  ## tests without processes: unit, property, replay, simulation
 	$(BIN)/pytest -n $(WORKERS) -m "not integration and not kubernetes" --durations=10 $(TESTS)
@@ -180,6 +183,11 @@ test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task again
 	.venv-tools/bin/uv venv -q --clear --python $(or $(DJANGO_PYTHON),3.12) build/django
 	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
 	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/integration/jobs/django_tasks.py
+
+.PHONY: test-comparison
+test-comparison: sync .venv-tools/.synced  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression, RELEASE=commit
+	COMPARISON_FORM=$(FORM) COMPARISON_RELEASE=$(RELEASE) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
+	  -o tmp_path_retention_policy=failed -k '$(K)' tests/comparison
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py

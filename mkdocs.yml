@@ -169,6 +169,7 @@ nav:
           - reference/amqp.md
           - amqp-differences.md
           - reference/celery.md
+          - reference/setup-differences.md
           - reference/tracing.md
           - reference/definitions.md
           - reference/move.md

@@ -198,7 +198,7 @@ def test_pysyncobj_is_pinned_to_the_reviewed_version() -> None:
     assert f'"{pin.group(1)}"' in quirks
 
 
-@pytest.mark.parametrize("lock", ["broker", "operator", "dev", "build"])
+@pytest.mark.parametrize("lock", ["broker", "operator", "dev", "build", "comparison/base"])
 def test_lock_files_have_hashes_and_no_urls(lock: str) -> None:
     text = (ROOT / f"requirements/{lock}.txt").read_text(encoding="utf-8")
     assert "--hash=sha256:" in text

@@ -1,0 +1,207 @@
+"""Runs an application twice, without Sybline's package and with it, and compares what its processes have noted.
+
+A *scenario* is a coroutine that takes a `Side`, starts programs of programs/ on it, and waits for them.
+"""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import sybline
+from tests.comparison import environments
+from tests.comparison.differences import find_unintended
+from tests.support import releases
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
+from tests.support.redis_server import RedisServer
+from tests.support.waiting import HANG_S, wait_until
+
+FORM = os.environ.get("COMPARISON_FORM") or "short"
+assert FORM in ("short", "long", "pre"), f"there is no form {FORM}; choose short, long or pre"
+IS_LONG = FORM == "long"
+# The package that a process uses is one of these two, or the commit of a release.
+PLAIN, CURRENT = "", "current"
+TESTED = os.environ.get("COMPARISON_RELEASE") or CURRENT
+_SHELL = """
+import sys, observing
+from {module} import *
+for line in sys.stdin:
+    exec(line)
+    observing.note("_done {name}")
+"""
+
+
+@dataclass
+class Process:
+    """A program of one side."""
+
+    side: "Side"
+    name: str
+    popen: subprocess.Popen[bytes]
+    is_stopping: bool = False
+
+    async def run(self, line: str) -> None:
+        """Run a line of Python in a process of `Side.shell`."""
+        key = f"_done {self.name}"
+        done = len(self.side.notes()[key])
+        assert self.popen.stdin is not None
+        self.popen.stdin.write(f"{line}\n".encode())
+        await self.side.wait_for_notes(key, done + 1)
+
+    def terminate(self) -> None:
+        """Begin a warm shutdown."""
+        if not self.is_stopping:
+            self.is_stopping = True
+            self.popen.terminate()
+
+    async def stop(self) -> int:
+        """Return the exit code after a warm shutdown."""
+        self.terminate()
+        await self.side.wait(lambda: self.popen.poll() is not None, f"{self.name} has stopped")
+        return self.popen.returncode
+
+
+@dataclass
+class Side:
+    """One of the two runs, with a member, a Redis and a directory of its own."""
+
+    directory: Path
+    is_plain: bool
+    cluster: Cluster
+    broker: sybline.Broker
+    environment: dict[str, str]
+    layers: Sequence[Path]
+    processes: list[Process] = field(default_factory=list)
+
+    def start(self, name: str, *arguments: str, package: str = TESTED) -> Process:
+        """Start Python with these arguments. On the plain side, no process uses a package."""
+        package = PLAIN if self.is_plain else package
+        tree = ROOT if package in (PLAIN, CURRENT) else releases.installed(package).source
+        path = os.pathsep.join(map(str, (Path(__file__).with_name("programs"), tree / "broker/src", *self.layers)))
+        with (self.directory / f"{name}.log").open("ab") as log:
+            popen = subprocess.Popen(
+                [environments.python(), *arguments],
+                cwd=self.directory,
+                env=self.environment | {"PYTHONPATH": path, "CONVERTED": package},
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                bufsize=0,
+                start_new_session=True,
+            )
+        self.processes.append(Process(self, name, popen))
+        return self.processes[-1]
+
+    def shell(self, name: str, module: str, package: str = TESTED) -> Process:
+        """Start a process that imports a module, and then runs the lines that it is given."""
+        return self.start(name, "-c", _SHELL.format(module=module, name=name), package=package)
+
+    def note(self, key: str, value: object = None) -> None:
+        """Record an observation of the scenario, as `observing.note` does in a program."""
+        with (self.directory / "notes").open("a") as file:
+            file.write(json.dumps([key, value]) + "\n")
+
+    def notes(self) -> dict[str, list[Any]]:
+        """Return the values that were noted, by their keys."""
+        found = defaultdict(list)
+        for key, value in json.loads("[" + ",".join((self.directory / "notes").read_text().split("\n")[:-1]) + "]"):
+            found[key].append(value)
+        return found
+
+    async def wait(self, condition: Callable[[], Any], what: str) -> None:
+        """Wait for a function or a coroutine function to return true. Fail if a process ends unasked."""
+
+        async def check() -> Any:
+            for each in self.processes:
+                assert each.is_stopping or each.popen.poll() is None, f"{self.directory.name}: {each.name} has ended"
+            result = condition()
+            return await result if asyncio.iscoroutine(result) else result
+
+        await wait_until(check, what=f"{self.directory.name}: {what}", poll_s=0.15, deadline_s=1.5 * HANG_S)
+
+    async def wait_for_notes(self, key: str, count: int = 1) -> None:
+        await self.wait(lambda: len(self.notes()[key]) >= count, f"{count} notes of {key!r}")
+
+    def close(self) -> None:
+        for each in self.processes:
+            with each.popen, suppress(ProcessLookupError):
+                os.killpg(each.popen.pid, signal.SIGKILL)
+        for log in sorted(self.directory.glob("*.log")):
+            print(f"== {log}\n{log.read_text()[-2500:]}")
+
+
+async def compare(
+    directory: Path,
+    scenario: Callable[[Side], Awaitable[None]],
+    *,
+    layers: Sequence[str] = (),
+    scheme: str = "amqp",
+    member: str = CURRENT,
+    **options: Any,
+) -> dict[str, list[Any]]:
+    """Run a scenario on both sides at once, and fail on any difference that the manual does not list.
+
+    `member` is the broker's release. The programs get `options` as `observing.OPTIONS`. Returns the plain side's notes.
+    """
+    environments.python()
+    paths = [environments.layer(name) for name in layers]
+
+    async def run(is_plain: bool) -> dict[str, list[Any]]:
+        async with _open_side(directory, is_plain, paths, scheme, member) as side:
+            side.environment["OPTIONS"] = json.dumps(options)
+            await scenario(side)
+            return side.notes()
+
+    async with asyncio.TaskGroup() as runs:
+        plain, converted = runs.create_task(run(is_plain=True)), runs.create_task(run(is_plain=False))
+    assert "stalled" not in plain.result(), "the plain application did not finish, so it is no oracle"
+    unintended = find_unintended(plain.result(), converted.result())
+    assert not unintended, "plain -> converted:\n" + "\n".join(unintended)
+    return plain.result()
+
+
+@asynccontextmanager
+async def _open_side(
+    parent: Path, is_plain: bool, layers: Sequence[Path], scheme: str, member: str
+) -> AsyncIterator[Side]:
+    directory = parent / ("plain" if is_plain else "converted")
+    async with AsyncExitStack() as stack:
+        cluster = stack.enter_context(Cluster(directory / "cluster", members=1, amqp=True))
+        if member != CURRENT:
+            cluster[1].program = releases.installed(member).program
+        await cluster.start_and_wait()
+        redis = RedisServer(directory / "redis")
+        stack.callback(redis.stop)
+        redis.start()
+        mock = await stack.enter_async_context(await asyncio.start_server(_answer_as_agent, "127.0.0.1", 0))
+        url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}"
+        environment = {  # Nothing is inherited, so no tracer finds the address or the key of a real service.
+            "PATH": os.defpath,
+            "C_FORCE_ROOT": "1",
+            "BROKER_URL": cluster.amqp_url(1) if scheme == "amqp" else url,
+            "REDIS_URL": f"redis://127.0.0.1:{redis.port}/0",
+            "MOCK_URL": f"http://127.0.0.1:{mock.sockets[0].getsockname()[1]}",
+        }
+        (directory / "notes").touch()
+        broker = await stack.enter_async_context(sybline.connect(url))
+        side = Side(directory, is_plain, cluster, broker, environment, layers)
+        stack.callback(side.close)
+        yield side
+
+
+async def _answer_as_agent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Answer the HTTP request with which a tracer probes its agent."""
+    try:
+        with suppress(ConnectionError):
+            await reader.read(65536)
+            writer.write(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+    finally:
+        writer.close()

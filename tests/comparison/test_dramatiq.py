@@ -1,0 +1,35 @@
+"""A dramatiq application does the same with `SyblineBroker` and `RabbitmqBroker`, apart from the manual's table."""
+
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from tests.comparison import events
+from tests.comparison.events import Fleet
+from tests.comparison.harness import IS_LONG, Side, compare
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+SLOTS = 2
+POOLS = {
+    "fork": "-m dramatiq",
+    "spawn": "-m dramatiq --use-spawn",
+    "gevent": "-m gevent.monkey --module dramatiq",
+}
+SHORT = [("backlog", "spawn"), ("mixed_releases", "fork")]
+LONG = list(product((event.__name__ for event in events.ALL), POOLS))
+
+
+@pytest.mark.parametrize(("name", "pool"), LONG if IS_LONG else SHORT)
+async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name: str, pool: str) -> None:
+    event = getattr(events, name)
+    command = f"{POOLS[pool]} dramatiq_app --processes=1 --threads={SLOTS}".split()
+
+    async def scenario(side: Side) -> None:
+        fleet = Fleet(side, "dramatiq_calls", command, SLOTS, "default", "default.XQ", faults=("failing", "overdue"))
+        await event(fleet)
+        await fleet.finish()
+
+    query = f"?heartbeat={events.HEARTBEAT_S}" if event in events.WITH_SHORT_HEARTBEATS else ""
+    await compare(tmp_path, scenario, query=query)
