@@ -25,6 +25,7 @@ theme:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 hooks:
+  - docs/hooks/redirects.py
   - docs/hooks/repository_links.py
 plugins:
   - search

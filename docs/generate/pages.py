@@ -8,11 +8,10 @@ from pathlib import Path
 from typing import Final
 
 from docs.generate.markdown import DOCS
-from docs.generate.redirects import format_redirects, read_redirects
+from docs.generate.redirects import format_redirects, place_anchors, read_redirects
 from docs.generate.references import REFERENCES
 
 _PART: Final = re.compile(r"<!-- generated: ([\w-]+) -->\n.*?<!-- end of generated -->\n", re.DOTALL)
-_REDIRECTS: Final = re.compile(r"\n<!-- generated: redirects -->\n.*?<!-- end of generated -->\n", re.DOTALL)
 
 
 def list_stale_pages() -> dict[Path, str]:
@@ -27,9 +26,10 @@ def list_stale_pages() -> dict[Path, str]:
 
 
 def _generate(page: Path, present: str, targets: dict[str, str]) -> str:
-    text = "# This page has moved\n" if "" in targets else _REDIRECTS.sub("", present)
-    text = _PART.sub(lambda part: _mark(part[1], "\n\n".join(REFERENCES[part[1]]())), text)
-    return f"{text}\n{_mark('redirects', format_redirects(page, targets))}" if targets else text
+    if "" in targets:
+        return f"# This page has moved\n\n{_mark('redirects', format_redirects(page, targets))}"
+    text = _PART.sub(lambda part: _mark(part[1], "\n\n".join(REFERENCES[part[1]]())), present)
+    return place_anchors(page, text, targets)
 
 
 def _mark(name: str, text: str) -> str:

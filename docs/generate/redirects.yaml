@@ -1,11 +1,16 @@
 # Sections and pages of earlier releases that have moved. Installed programs, alerts and bookmarks link to them.
 # Under each page are its former anchors, with their targets below docs/. "" means that the whole page has moved.
-# Run `make references` after a change.
+# A page must link to each of its targets, and gets the former anchor at that link. Run `make references` after a change.
 
 administration.md:
   entries: reference/definitions.md#entries
   file-format: reference/definitions.md#file-format
   dead-letters: dead-letters.md
+adr/0054-slow-disks.md:
+  "": adr/0013-commands-gather-while-the-loop-is-busy.md
+  context: adr/0013-commands-gather-while-the-loop-is-busy.md
+  decision: adr/0013-commands-gather-while-the-loop-is-busy.md
+  not-chosen: adr/0013-commands-gather-while-the-loop-is-busy.md
 amqp.md:
   headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
