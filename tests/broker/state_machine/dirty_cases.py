@@ -44,6 +44,7 @@ def job_defaults_are_turned_on_and_off(log):
     log.queue("q")
     for enabled in (True, False):
         log.do(c.SetJobDefaults(log.root, "q", enabled))
+        log.do(c.SetQueueAccess(log.root, "q", (), ("root",)))
 
 
 @case

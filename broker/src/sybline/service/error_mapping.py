@@ -28,6 +28,7 @@ from sybline.schedule_headers import (
     LAST_RUN_TEXT,
 )
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
+from sybline.state_machine.permissions.subject import SOURCE
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
@@ -338,6 +339,10 @@ def _template_mapper(code: str, template: str) -> _Mapper:
 def _permission_denied_error(rejected: Rejected) -> CallError:
     action = str(rejected.values[0]) if rejected.values else ""
     match rejected.values[1:]:
+        case (cause, name) if cause == SOURCE:
+            text = "queue {} has messages of {}, for which a role denies {}; a role must allow it by its exact name"
+            values = rejected.subject, name, TrustedText(action)
+            return call_error("PERMISSION_DENIED", text, *values, reason="FORBIDDEN", metadata={"action": action})
         case (access, name):
             text = "{} access to {} refused: the user's expression does not match that name"
             return call_error(

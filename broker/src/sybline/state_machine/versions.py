@@ -130,6 +130,7 @@ PRIORITIES_IN_GROUPS: Final = 8  # A group with several slots delivers its highe
 KEYS_FREED_BEFORE_ACKS: Final = 8  # A transaction frees unique keys before its publishes, and acks after them (O-6).
 
 # --- release 0.9.0 ---
+INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for the denied one.
 
 
 def unsupported_version_message(version: int) -> str:

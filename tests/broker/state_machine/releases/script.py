@@ -96,6 +96,12 @@ class Script(Replicas):
         return c.Caller(user, consumer) if isinstance(reply, SessionOpened) else reply
 
 
+class ReplicatedScript(Script):
+    """The same shorthands for today's rules, with all the checks of `Replicas`."""
+
+    __init__, apply = Replicas.__init__, Replicas.apply
+
+
 @dataclass(frozen=True)
 class Scenario:
     rule: str

@@ -57,6 +57,17 @@ class Consume(Struct, gc=False):
         return who.check_access_list(self.action, self.queue, queue.consumers)
 
 
+class ReplaceJob(Struct, gc=False):
+    """The permission check for deleting the job that a publish replaces."""
+
+    queue: Queue
+
+    def check(self, who: Subject) -> Verdict:
+        # In a holding queue it reaches only its own route, so the denies for other targets do not concern it (A-13).
+        check = who.check_name if self.queue.delays_for else who.check
+        return check(Action.PURGE_QUEUE, self.queue.name)
+
+
 class AddToQueue(Struct, gc=False):
     """Checks only that the queue's access list allows the user as a producer. Roles are checked separately."""
 

@@ -12,13 +12,16 @@ from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, r
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
-from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, Action
+from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, QUEUE_ACTIONS, Action
+from sybline.state_machine.permissions.sources import list_sources
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
 Verdict: TypeAlias = Rejected | None  # None allows an operation. A rejection has the reason.
 ACCESS_LIST: Final = "access list"
+SOURCE: Final = "source"  # In a denial, the name that a role denies follows this.
+_INHERITED: Final = frozenset((*QUEUE_ACTIONS, Action.CREATE_QUEUE, Action.DELETE_QUEUE))
 
 
 class GuardedOperation(Protocol):
@@ -53,6 +56,23 @@ class Subject(Struct, gc=False):
         `needs` lists the configure, write or read permissions that RabbitMQ's regexes must grant. `by_roles` is a
         precomputed result of the role check. By default both are derived from `action` and `name`.
         """
+        return self.check_name(action, name, needs, by_roles) or self._check_sources(action, name)
+
+    def _check_sources(self, action: Action, name: str) -> Verdict:
+        """Deny an action on a queue that has the messages of a denied one, unless a role names it exactly (A-13)."""
+        ceiling = self.grants.grant_unless_denied(action)
+        if ceiling is None or ceiling.is_unlimited or action not in _INHERITED:
+            return None
+        denied = next(filter(ceiling.denies, list_sources(self.vhost, name)), None)
+        if denied is None or self.state.version < versions.INHERITED_DENIES:
+            return None
+        is_named = any(each == action and name in allowed.names for each, allowed, _ in self._rules())
+        return None if is_named else forbidden(action, name, SOURCE, denied)
+
+    def check_name(
+        self, action: Action, name: str, needs: Sequence[Need] | None = None, by_roles: Verdict | UnsetType = UNSET
+    ) -> Verdict:
+        """Like `check`, without the denies that a queue inherits."""
         grant, expressions = self.grants.get(action), self.grants.expressions
         if by_roles is UNSET and grant is not None:
             if grant.is_unlimited or grant.permits(name, with_patterns=self._has_role_patterns):

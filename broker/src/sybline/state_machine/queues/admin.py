@@ -361,6 +361,10 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
         return Done(changed=False)
 
     def change() -> AnyReply:
+        letters = None if queue.declared.own.config.dead_letter else queue.dead_letters  # That of the job defaults.
+        if letters is not None and letters.consumers == queue.consumers and state.version >= versions.INHERITED_DENIES:
+            letters.mark_dirty()
+            letters.consumers = consumers
         queue.mark_dirty()
         queue.producers = producers
         queue.consumers = consumers

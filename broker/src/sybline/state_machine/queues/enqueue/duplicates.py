@@ -13,8 +13,8 @@ from sybline import limits
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_keys
-from sybline.state_machine.permissions.access import authorise
-from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.access import decide
+from sybline.state_machine.permissions.messages import ReplaceJob
 from sybline.state_machine.queues import removal, uniqueness, waiting_jobs
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.delayed_routes import find_delayed_routes
@@ -204,7 +204,7 @@ class DuplicateFilter:
         if not stretch.replaced:
             return None
         for queue in (*stretch.replaced, *self._other_queues(stretch.part.run.key_number)):
-            if (rejected := authorise(self._state, self._caller, Action.PURGE_QUEUE, (queue.name,))) is not None:
+            if (rejected := decide(self._state, self._caller, ReplaceJob(queue))) is not None:
                 return KeyRejected(stretch.part.run.key_number, rejected)
         return None
 
