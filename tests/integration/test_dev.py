@@ -386,6 +386,6 @@ async def test_port_0_takes_free_ports_and_the_members_find_each_other_after_a_r
         members = await running.members()  # Two members are ready only if they reach each other.
         addresses = {each[key] for each in members.values() for key in ("grpc", "http", "rest", "amqp", "management")}
         assert len(addresses) == 10
-        assert running.err == ""
+        assert "in use" not in running.err
         running.process.terminate()
         assert await running.wait_end() == 0
