@@ -4,6 +4,7 @@ import dataclasses
 import hashlib
 import inspect
 import json
+import logging
 import math
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
@@ -21,19 +22,34 @@ from sybline.amqp_codec.properties import (
     UNIQUE_REPLACE_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
+from sybline.util.decorators import may_shift_arguments
 from sybline.util.durations import to_seconds
 
-OPTION_NAMES: Final = ("tenant", "unique", "unique_until", "unique_for", "debounce")
+OPTION_NAMES: Final = (
+    "tenant",
+    "unique",
+    "unique_until",
+    "unique_for",
+    "unique_per_tenant",
+    "inherit_tenant",
+    "debounce",
+)
+KEY_HEADERS: Final = (UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER)  # A retry keeps them.
+log = logging.getLogger(__name__)
 
 
 class JobOptions:
     """The validated options of one task or actor.
 
+    `declared` is the function as the application has decorated it. A tracer may wrap it in only some processes.
+
     Raises:
         ValueError: an option is invalid.
     """
 
-    def __init__(self, name: str, function: Callable[..., Any], options: Mapping[str, Any]) -> None:
+    def __init__(
+        self, name: str, function: Callable[..., Any], options: Mapping[str, Any], *, declared: object = None
+    ) -> None:
         self._name = name
         self._signature = inspect.signature(function)
         self._tenant = options.get("tenant")
@@ -45,6 +61,19 @@ class JobOptions:
         unique = options.get("unique")
         self._unique = self._read_unique(True if self.debounce_s and unique is None else unique)
         self._rule = self._read_rule(options.get("unique_until"), options.get("unique_for"))
+        self.inherits_tenant = self._read_flag(options, "inherit_tenant", default=True)
+        # A function can take the tenant from its context, so that equal arguments mean different jobs.
+        self._is_per_tenant = self._read_flag(options, "unique_per_tenant", default=callable(self._tenant))
+        if options.get("unique_per_tenant") and self._unique is None:
+            raise ValueError(f"{name}: unique_per_tenant needs the option unique or debounce")
+        reads_arguments = bool(self._unique) or isinstance(self._tenant, str)
+        self._may_shift = reads_arguments and may_shift_arguments(declared or function)
+        self._has_warned = False
+
+    def _read_flag(self, options: Mapping[str, Any], option: str, *, default: bool) -> bool:
+        if (value := options.get(option)) not in (None, True, False):
+            raise ValueError(f"{self._name}: {option} must be True or False, not {value!r}")
+        return default if value is None else bool(value)
 
     def _check_argument(self, option: str, value: object) -> None:
         if not (isinstance(value, str) and value in self._signature.parameters):
@@ -104,25 +133,32 @@ class JobOptions:
             return ""
         if callable(self._tenant):
             return read_tenant(self._name, self._tenant(*args, **kwargs))
-        bound = self._signature.bind(*args, **kwargs)
+        if self._may_shift and self._tenant in kwargs:
+            return read_tenant(self._name, kwargs[self._tenant])
+        try:
+            bound = self._signature.bind(*args, **kwargs)
+        except TypeError as error:
+            hint = f"; pass {self._tenant} by keyword, because of its decorator" if self._may_shift else ""
+            raise TypeError(f"{self._name}: {error}{hint}") from None
         bound.apply_defaults()
         return read_tenant(self._name, bound.arguments[self._tenant])
 
-    def unique_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def unique_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any], tenant: str = "") -> dict[str, Any]:
         """Return the headers with the unique key of a call and its rule, or none if the job is not unique."""
         if self._unique is None or self.debounce_s:
             return {}
-        return {UNIQUE_KEY_HEADER: self._key_of(args, kwargs), **self._rule}
+        return {UNIQUE_KEY_HEADER: self._key_of(args, kwargs, tenant), **self._rule}
 
-    def debounce_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def debounce_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any], tenant: str = "") -> dict[str, Any]:
         """Return the headers of a debounced call. A call that other jobs wait for must not get them."""
-        key = self._key_of(args, kwargs)
+        key = self._key_of(args, kwargs, tenant)
         return {UNIQUE_KEY_HEADER: key, UNIQUE_UNTIL_HEADER: "delivery", UNIQUE_REPLACE_HEADER: True}
 
-    def _key_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    def _key_of(self, args: Sequence[Any], kwargs: Mapping[str, Any], tenant: str) -> str:
         """Arguments at their defaults are left out of the key, so it survives the addition of a parameter."""
         assert self._unique is not None
-        given, parameters = self._signature.bind(*args, **kwargs).arguments, self._signature.parameters
+        bind = self._signature.bind_partial if self._may_shift else self._signature.bind
+        given, parameters = bind(*args, **kwargs).arguments, self._signature.parameters
         try:
             values = {
                 name: _to_canonical(given[name])
@@ -131,8 +167,24 @@ class JobOptions:
             }
         except TypeError as error:
             raise TypeError(f"{self._name}: {error}; name only the other arguments in the option unique") from None
-        digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:32]
+        if self._may_shift and not all(name in kwargs for name in self._unique):
+            values |= self._read_other_positions(args)
+        hashed = [tenant, values] if tenant and self._is_per_tenant else values
+        digest = hashlib.sha256(json.dumps(hashed, sort_keys=True).encode()).hexdigest()[:32]
         return f"{self._name}:{digest}"
+
+    def _read_other_positions(self, args: Sequence[Any]) -> dict[str, Any]:
+        """Return the positional arguments that seem to be no part of the key. Behind a decorator, each may be one."""
+        values = {}
+        for name, value in self._signature.bind_partial(*args).arguments.items():
+            if name not in (self._unique or ()):
+                with suppress(TypeError):  # Such a value cannot have been meant.
+                    values[name] = _to_canonical(value)
+        if values and not self._has_warned:
+            self._has_warned = True
+            text = "%s: a decorator may shift its positional arguments, so all of them are compared; pass %s by keyword"
+            log.warning(text, self._name, ", ".join(self._unique or ()))
+        return values
 
 
 def read_tenant(job: str, value: object) -> str:

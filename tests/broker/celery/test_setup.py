@@ -8,43 +8,25 @@ from enum import Enum
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
-from urllib.parse import quote
 
 import dramatiq
 import pytest
 from billiard.einfo import ExceptionInfo
-from celery import Celery, chord
+from celery import Celery
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
-from sybline.celery import setup
 from sybline.celery.application.consuming import JobQueues
 from sybline.celery.application.installation import StartChecks
 from sybline.dramatiq import SyblineBroker
 from sybline.job_options import JobOptions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server
-from tests.support.amqp import Amqp, serving_amqp
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.amqp import serving_amqp
+from tests.support.celery_apps import new_app, take_headers, url_of
 from tests.support.waiting import HANG_S, wall_clock_s
 
 
 def sync(account, full=False, **more):
     return account
-
-
-def new_app(url: str = "memory://", **settings: Any) -> Any:
-    app = Celery(broker=url, set_as_current=False, **settings)
-    setup(app)
-    return app
-
-
-def url_of(amqp: Amqp, scheme: str = "amqp") -> str:
-    address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
-    return f"{scheme}://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}"
-
-
-def take_headers(app: Any) -> Any:
-    with app.connection() as connection:
-        return connection.default_channel.basic_get(app.conf.task_default_queue, no_ack=True).headers
 
 
 def start(app: Any) -> None:
@@ -76,7 +58,6 @@ def test_setting_that_loads_late_wins_and_is_named(name: str, namespace: str | N
         ({"unique": True, "unique_until": "done"}, "must be 'ack'"),
         ({"debounce": True}, "debounce must be a duration"),
         ({"debounce": 5, "unique_for": 5}, "debounce cannot be used with"),
-        ({"uniqe": True}, "did you mean unique"),
     ],
 )
 def test_wrong_option_stops_the_worker(options: dict[str, Any], text: str) -> None:
@@ -215,12 +196,6 @@ def test_members_of_two_enums_have_two_keys() -> None:
     options = JobOptions("sync", sync, {"unique": True})
     first, second = (options.unique_headers([Enum(name, "ONE").ONE], {}) for name in "AB")
     assert first != second
-
-
-def test_chord_has_the_first_tenant_that_its_header_names() -> None:
-    app = new_app()
-    task = app.task(sync, shared=False, tenant="account")
-    assert app.send_task._first_tenant_of(chord([task.s(None), task.s("acme")], task.s()), ()) == "acme"
 
 
 def test_actor_option_in_a_dramatiq_message_is_an_error() -> None:

@@ -4,7 +4,29 @@
 both transports; `links.py` has what differs between those.
 """
 
-from typing import Any
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from sybline.celery.batch_report import BatchReport, BatchTask
+    from sybline.job_support import UnsupportedBrokerError
+
+__all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
+
+# Every program with kombu imports this package (see `scheme.py`), so it imports everything else on demand.
+_MODULES: Final = {
+    "BatchReport": "sybline.celery.batch_report",
+    "BatchTask": "sybline.celery.batch_report",
+    "UnsupportedBrokerError": "sybline.job_support",
+}
+
+
+def __getattr__(name: str) -> Any:
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(_MODULES[name]), name)
 
 
 def setup(app: Any) -> None:
@@ -15,7 +37,32 @@ def setup(app: Any) -> None:
     Raises:
         RuntimeError: the application's tasks have already read its settings.
     """
-    # Every program with kombu imports this package; see `scheme.py`.
     from sybline.celery.application.installation import set_up
 
     set_up(app)
+
+
+@contextmanager
+def batch(app: Any, *, timeout: float = 60.0) -> Iterator["BatchReport"]:
+    """Send the tasks of a block without waiting for each confirm. The block ends once all of them are stored.
+
+    A task that cannot be stored raises the error of a single call, in a later call or at the end of the block. The
+    report then says which tasks are stored.
+
+    Args:
+        app: An application with `setup`.
+        timeout: Seconds to wait for the next confirm over `amqp://`, as during a resource alarm.
+
+    Raises:
+        TypeError: `app` is not an application with `setup`.
+        ValueError: `timeout` is not a positive number.
+    """
+    from sybline.celery.application.batches import open_batch
+    from sybline.celery.application.sending import has_setup
+
+    if not has_setup(app):
+        raise TypeError(f"batch() takes a Celery application for which setup() has been called, not {app!r}")
+    if type(timeout) not in (int, float) or not 0 < timeout < float("inf"):
+        raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
+    with open_batch(app, timeout_s=timeout) as opened:
+        yield opened.report

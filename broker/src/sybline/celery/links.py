@@ -1,12 +1,14 @@
 """What `setup` needs from a kombu channel, for each transport. Only that of `sybline://` imports gRPC."""
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server
+
+NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
 
 
 class BrokerLink(Protocol):
@@ -56,7 +58,7 @@ class AmqpLink:
                 client.declared_entities.clear()  # The queue may have been deleted since its declaration.
         finally:
             handlers.discard(on_return)
-        raise InconsistencyError("no queue is bound to the task's exchange and routing key")
+        raise InconsistencyError(NO_QUEUE_TEXT)
 
     def set_job_defaults(self, channel: Any, queue: str) -> None:
         channel.queue_declare(queue, passive=True, arguments={extensions.JOB_DEFAULTS_ARGUMENT: True})

@@ -74,11 +74,51 @@ def check(role: Role) -> None:
 
 
 # --- senders ---
-SEND_TASK: Final = Patch(
+TASK_SENDER: Final = Patch(
+    "sender",
+    "celery.app.amqp:AMQP",
+    "_create_task_sender",
+    "Our subclass overrides it. A receiver of `before_task_publish` can neither reject a call nor await a confirm.",
+)
+BACKEND: Final = Patch(
     "sender",
     "celery:Celery",
-    "send_task",
-    "A receiver of `before_task_publish` can neither reject a call nor change its result.",
+    "_get_backend",
+    "Our subclass overrides it. Settings choose the backend's class, and no signal precedes the wait for a result.",
+)
+SEND_GROUP: Final = Patch(
+    "sender",
+    "celery:group",
+    "apply_async",
+    "No signal marks the end of a group, where its confirms are awaited.",
+    ("args", "kwargs", "add_to_parent", "producer", "link", "link_error"),
+)
+SEND_CHORD: Final = Patch(
+    "sender",
+    "celery:chord",
+    "run",
+    "The task that polls a chord does not name the header, whose tenant it needs.",
+    ("header", "body", "partial_args"),
+)
+RETRY: Final = Patch(
+    "sender",
+    "celery:Task",
+    "retry",
+    "The signal `task_retry` has the exception only after the retry is sent, and tasks may have any base class.",
+    ("args", "kwargs", "exc"),
+)
+EAGER_TASK: Final = Patch(
+    "sender",
+    "celery:Task",
+    "apply_async",
+    "Eager mode skips `send_task`, and a receiver of a signal cannot reject a call.",
+    ("args", "kwargs"),
+)
+EAGER_SIGNATURE: Final = Patch(
+    "sender",
+    "celery.canvas:Signature",
+    "apply",
+    "In eager mode, the parts of a group, chain or chord skip `apply_async` too.",
 )
 IS_DUPLICATE: Final = Patch(
     "sender",

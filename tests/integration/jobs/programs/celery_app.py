@@ -105,4 +105,4 @@ def send(name):
 def send_unrunnable():
     app.send_task("removed")
     plain.apply_async(["pickled/success"], serializer="pickle")
-    plain.apply_async(["expired/success"], expires=0.01)  # It is revoked, so it is no dead letter.
+    parent.apply_async(["acme", "expired/success", {}], expires=0.01)  # It is revoked, so it is no dead letter.

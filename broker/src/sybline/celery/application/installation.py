@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from celery import Celery, bootsteps, signals
-from celery.result import ResultBase
 
 from sybline.celery import patches
+from sybline.celery.application.calls import wrap_calls
 from sybline.celery.application.consuming import DEAD_LETTER, JobQueues, ack_setting
-from sybline.celery.application.sending import TaskSender
+from sybline.celery.application.sending import extend_sending, has_setup
 from sybline.celery.application.task_options import options_of
 from sybline.celery.events import EventBatching
 from sybline.celery.links import link_of
@@ -37,8 +37,8 @@ def set_up(app: Any) -> None:
     app.on_after_configure.connect(_replace_defaults, weak=False)
     if app.configured:
         _replace_defaults(app.conf)
-    patches.IS_DUPLICATE.apply(ResultBase, False)
-    patches.SEND_TASK.apply(app, TaskSender(app))
+    wrap_calls()
+    extend_sending(app)
     app.steps["worker"].add(StartChecks)
     app.steps["consumer"] |= {JobQueues, EventBatching}
     signals.beat_init.connect(_on_beat_init)
@@ -47,7 +47,7 @@ def set_up(app: Any) -> None:
 def _on_beat_init(sender: Any, **_: Any) -> None:
     from sybline.celery.beat.django_beat import adapt_scheduler
 
-    if isinstance(sender.app.send_task, TaskSender):
+    if has_setup(sender.app):
         adapt_scheduler(sender)
 
 

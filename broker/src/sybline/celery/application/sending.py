@@ -1,218 +1,175 @@
-"""Sends the tasks of an application with `setup`: tenants, unique keys, countdowns, confirms and duplicates."""
+"""Extends the classes through which an application sends its tasks (ADR-0059).
+
+`Celery.send_task` gets its arguments unchanged, and builds the message. The application's `AMQP` class then adds our
+headers, and gives Celery's own sender a producer that confirms the task, alone or in a batch.
+"""
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from contextvars import ContextVar
-from datetime import datetime
-from functools import cache, partial, wraps
+from functools import partial
 from typing import Any, Final
 
-from celery import Celery, chord
-from celery._state import _task_stack
-from celery.app.task import Context
-from celery.utils.time import maybe_iso8601, maybe_make_aware
+from celery import Celery
+from celery.utils.imports import instantiate
 
 from sybline import limits
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER
-from sybline.amqp_codec.properties import (
-    DELAY_HEADER,
-    DELIVERY_COUNT_HEADER,
-    GROUP_HEADER,
-    UNIQUE_FOR_HEADER,
-    UNIQUE_KEY_HEADER,
-    UNIQUE_REPLACE_HEADER,
-    UNIQUE_RETRY_HEADER,
-    UNIQUE_UNTIL_HEADER,
-)
-from sybline.celery.application.task_options import options_of
-from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S
-from sybline.celery.links import AmqpLink, BrokerLink, link_of
-from sybline.job_options import OPTION_NAMES, JobOptions, is_next_run, to_delay_ms
-from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
+from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
+from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_KEY_HEADER
+from sybline.celery.application.batches import find_batch, flush_batches
+from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.subclasses import Extension, extend
+from sybline.celery.application.task_headers import TaskHeaders
+from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
+from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.send_hook import send_hook
+from sybline.schedule_headers import SCHEDULE_HEADER
 
-# A retry copies its task's headers. The first kind is true of one delivery only, and the second of the whole job.
-_DELIVERY_HEADERS: Final = (DELAY_HEADER, ETA_HEADER, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, "x-death")
-_JOB_HEADERS: Final = (GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER)
-_UNIQUE_HEADERS: Final = {*_JOB_HEADERS, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER} - {GROUP_HEADER}
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
-# Among the arguments of kombu's `Producer._publish`. The last has the task's queue, unless the task is broadcast.
-_HEADERS_AT, _PROPERTIES_AT, _DECLARE_AT = 4, 5, 10
-# The header and the arguments of the chord that is being sent.
-_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("chord", default=None)
+_outgoing: ContextVar[OutgoingTask | None] = ContextVar("outgoing", default=None)
 
 
-class TaskSender:
-    """Replaces `send_task` of one application. Every task passes through that, except in eager mode."""
-
-    def __init__(self, app: Any) -> None:
-        self._app = app
-        _track_chords()
-
-    def __call__(self, name: str, *values: Any, **options: Any) -> Any:
-        app = self._app
-        if misplaced := sorted(options.keys() & OPTION_NAMES):  # Celery would ignore it.
-            raise TypeError(f"{name}: {misplaced[0]} is an option of a task, not of a call; set it in @app.task(…)")
-        options.update(zip(_PARAMETERS, values, strict=False))
-        headers = options["headers"] = self._build_headers(name, options)
-        given = options.pop("producer", None) or options.pop("publisher", None)
-        if connection := options.pop("connection", None):
-            given = app.amqp.Producer(connection, auto_declare=False)
-        with app.producer_or_acquire(given) as producer:
-            if (link := link_of(producer.connection)) is not None:
-                self._debounce(name, options)
-                headers |= self._take_countdown(name, options)
-                if producer.connection.transport_options.get("confirm_publish", True):
-                    options["mandatory"] = True
-                    if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
-                        headers[RETURN_DUPLICATE_HEADER] = True
-            result = _send(link, producer, partial(app.__class__.send_task, app, name, producer=producer, **options))
-        # The copies of an occurrence share their id with the task that runs.
-        if result.is_duplicate and not options.get("ignore_result") and SCHEDULE_HEADER not in headers:
-            request = Context(
-                id=result.id, correlation_id=result.id, reply_to=options.get("reply_to") or app.thread_oid
-            )
-            reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
-            app.backend.mark_as_revoked(result.id, reason, request=request)
-        return result
-
-    def _find_options(self, name: str) -> JobOptions | None:
-        app = self._app
-        task = app.tasks.get(name) if app.finalized or app.autofinalize else None
-        return None if task is None else options_of(task)
-
-    def _build_headers(self, name: str, options: Mapping[str, Any]) -> dict[str, Any]:
-        running = self._app.current_worker_task
-        request = running.request if running else Context()
-        inherited, headers = request.headers or {}, dict(options.get("headers") or {})
-        if SCHEDULE_HEADER in inherited:  # A retry, or another task with copied headers, is no further occurrence.
-            headers = {key: value for key, value in headers.items() if key not in SCHEDULE_HEADERS}
-        if options.get("retries"):
-            headers = {key: value for key, value in headers.items() if key not in _DELIVERY_HEADERS}
-            if options.get("task_id") == request.id:  # `retry(headers=…)` replaces them all.
-                headers = {key: inherited[key] for key in _JOB_HEADERS if key in inherited} | headers
-        elif running and _has_copied_key(headers, running):  # Its subtasks would be duplicates of each other.
-            headers = {key: value for key, value in headers.items() if key not in _UNIQUE_HEADERS}
-        args, kwargs = options.get("args") or (), options.get("kwargs") or {}
-        if GROUP_HEADER not in headers and (tenant := self._tenant_of(name, args, kwargs) or _inherited_tenant()):
-            headers[GROUP_HEADER] = tenant
-        if (own := self._find_options(name)) is not None:
-            headers = own.unique_headers(args, kwargs) | headers
-        key = headers.get(UNIQUE_KEY_HEADER)
-        if key is not None and (_is_part_of_job(options, request) or is_next_run(key, inherited)):
-            headers[UNIQUE_RETRY_HEADER] = True
-        return headers
-
-    def _tenant_of(self, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Return a task's own tenant. The task that polls a chord, and sends its body, has that of the header."""
-        if name == "celery.chord_unlock" and (sent := _chord.get()) is not None:
-            return self._first_tenant_of(*sent)
-        own = self._find_options(name)
-        return "" if own is None else own.tenant_of(args, kwargs)
-
-    def _first_tenant_of(self, signature: Any, args: Sequence[Any]) -> str:
-        args = signature.args if signature.immutable else (*args, *signature.args)
-        if signature.subtask_type:
-            tasks = getattr(signature.tasks, "tasks", signature.tasks)  # A chord may have a group.
-            if signature.subtask_type == "chain":  # Its later links get results, which are not known yet.
-                tasks = tasks[:1]
-            return next(filter(None, (self._first_tenant_of(self._app.signature(each), args) for each in tasks)), "")
-        if explicit := (signature.options.get("headers") or {}).get(GROUP_HEADER):
-            return str(explicit)
-        try:
-            return self._tenant_of(signature.task, args, signature.kwargs)
-        except TypeError:  # The chord adds arguments later. If they are wrong, sending that task raises the error.
-            return ""
-
-    def _debounce(self, name: str, options: dict[str, Any]) -> None:
-        """Let a call of a task with `debounce` wait, and replace its predecessor."""
-        own, running = self._find_options(name), self._app.current_worker_task
-        if own is None or not own.debounce_s:
-            return
-        if options.get("group_id") or _is_part_of_job(options, running.request if running else Context()):
-            return
-        for header, value in own.debounce_headers(options.get("args") or (), options.get("kwargs") or {}).items():
-            options["headers"].setdefault(header, value)
-        if options.get("countdown") is None and options.get("eta") is None:
-            options["countdown"] = own.debounce_s
-        options["ignore_result"] = True  # Nothing would end the wait for the result of a replaced call.
-
-    def _take_countdown(self, name: str, options: dict[str, Any]) -> dict[str, Any]:
-        """Turn a countdown or an eta into headers. Celery would hold the task in a worker, or in its delay queues."""
-        countdown, given = options.pop("countdown", None), options.pop("eta", None)
-        if not (countdown or given):
-            return {}
-        now: datetime = self._app.now()
-        if countdown:
-            eta = datetime.fromtimestamp(now.timestamp() + countdown, now.tzinfo)
-        else:
-            eta = maybe_make_aware(maybe_iso8601(given), self._app.timezone)
-        return {DELAY_HEADER: to_delay_ms(name, eta.timestamp() - now.timestamp()), ETA_HEADER: eta.isoformat()}
+def extend_sending(app: Any) -> None:
+    """Give an application the classes of this module. This does not load its settings."""
+    extend(app, _Application)
+    app.amqp_cls = partial(_create_amqp, app.amqp_cls)
+    if "amqp" in vars(app):
+        vars(extend(app.amqp, _Amqp)).pop("send_task_message", None)
 
 
-def _has_copied_key(headers: Mapping[str, Any], running: Any) -> bool:
-    """Return whether the headers have the key that was built from the running task's name and arguments."""
-    key = (running.request.headers or {}).get(UNIQUE_KEY_HEADER)
-    return str(key).startswith(f"{running.name}:") and key == headers.get(UNIQUE_KEY_HEADER)
+def has_setup(app: Any) -> bool:
+    """Return whether `setup` has been called for an application."""
+    return isinstance(app, _Application)
 
 
-def _inherited_tenant() -> Any:
-    """Return the running task's tenant. One that another task runs with `apply()` has no headers of its own."""
-    tenants = ((task.request.headers or {}).get(GROUP_HEADER) for task in reversed(_task_stack.stack))
-    return next(filter(None, tenants), None)
+def _create_amqp(base: Any, app: Any) -> Any:
+    return extend(instantiate(base, app=app), _Amqp)
 
 
-def _is_part_of_job(options: Mapping[str, Any], running: Any) -> bool:
-    """Return whether a task continues a job, or other tasks wait for it. Dropping it would break that job."""
-    # Celery names the parent only of callbacks and of the later links of a chain.
-    if any(map(options.get, ("retries", "chain", "chord", "link", "parent_id", "replaced_task_nesting"))):
-        return True
-    # The body of a chord has its id already, and is sent by the last task of the header, or by the task that polls it.
-    may_send_body = _chord.get() is not None or running.chord or running.get("task") == "celery.chord_unlock"
-    return bool(may_send_body and options.get("task_id"))
+class _Application(Extension):
+    """Every task passes through `send_task`, except in eager mode."""
+
+    def send_task(self, name: str, *values: Any, **options: Any) -> Any:
+        call = options | dict(zip(_PARAMETERS, values, strict=False))
+        send = partial(self._inherited.send_task, name)
+        if (hook := send_hook.get()) is not None:
+            return hook(name, call, lambda changed: _send(self, OutgoingTask(name, changed), send, (), changed))
+        return _send(self, OutgoingTask(name, call), send, values, options)
+
+    def _get_backend(self) -> Any:
+        return extend(self._inherited._get_backend(), _Backend)
 
 
-def _send(link: BrokerLink | None, producer: Any, send_task: Callable[[], Any]) -> Any:
-    """Call `send_task` so that each of kombu's attempts to publish goes through the link, with its current channel."""
-    publish, duplicates = producer._publish, list[bool]()
-
-    def attempt(*values: Any, **named: Any) -> None:
-        if link is None or duplicates:  # The task's event may follow it.
-            publish(*values, **named)
-            return
-        link.check_broker(producer.channel)
-        if isinstance(link, AmqpLink):  # The other transport always does this.
-            properties = _with_expiry_grace(values[_HEADERS_AT], values[_PROPERTIES_AT])
-            values = (*values[:_PROPERTIES_AT], properties, *values[_PROPERTIES_AT + 1 :])
-        send = partial(publish, *values, **named)
-        duplicates.append(link.publish(producer.channel, send, needs_route=bool(values[_DECLARE_AT])))
-
-    producer._publish = attempt
+def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, options: dict[str, Any]) -> Any:
+    if (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
+        values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
+    token = _outgoing.set(task)
     try:
-        result = send_task()
+        result = task.result = send(*values, **options)
     finally:
-        producer._publish = publish
-    result.is_duplicate = any(duplicates)
+        _outgoing.reset(token)
+    if task.is_debounced:
+        result.ignored = True
+    if task.state == "duplicate":
+        result.is_duplicate = True
+        if find_batch(app) is None:
+            task.revoke(app)
     return result
 
 
-def _with_expiry_grace(headers: Mapping[str, Any], properties: dict[str, Any]) -> dict[str, Any]:
-    """Keep an expired task for a worker to revoke. If the broker removed it, its result would stay pending."""
-    if not headers.get("expires") or headers.get("ignore_result") or "expiration" not in properties:
-        return properties
-    ttl_ms = min(int(properties["expiration"]) + round(EXPIRY_GRACE_S * 1000), limits.TTL_MS_MAX)
-    return properties | {"expiration": str(ttl_ms)}
+def _has_quorum_queues(app: Any) -> bool:
+    types = [(each.queue_arguments or {}).get("x-queue-type") for each in list(app.amqp.queues.values())]
+    return "quorum" in (*types, app.conf.get("task_create_missing_queue_type"))
 
 
-@cache  # The class is patched once.
-def _track_chords() -> None:
-    run = chord.run
+class _Backend(Extension):
+    """Ends the wait for confirms before a result is read. A task that is not stored would never get one."""
 
-    @wraps(run)
-    def run_tracked(self: Any, header: Any, body: Any, partial_args: Any, *values: Any, **options: Any) -> Any:
-        token = _chord.set((header, partial_args or ()))
-        try:
-            return run(self, header, body, partial_args, *values, **options)
-        finally:
-            _chord.reset(token)
+    def get_task_meta(self, *values: Any, **options: Any) -> Any:
+        flush_batches()
+        return self._inherited.get_task_meta(*values, **options)
 
-    chord.run = run_tracked
+    def wait_for_pending(self, *values: Any, **options: Any) -> Any:
+        flush_batches()
+        return self._inherited.wait_for_pending(*values, **options)
+
+    def iter_native(self, *values: Any, **options: Any) -> Any:
+        flush_batches()
+        return self._inherited.iter_native(*values, **options)
+
+
+class _Amqp(Extension):
+    app: Any
+
+    def _create_task_sender(self) -> Callable[..., Any]:
+        send = self._inherited._create_task_sender()
+
+        def send_task_message(producer: Any, name: str, message: Any, *values: Any, **options: Any) -> Any:
+            if (task := _outgoing.get()) is not None:
+                headers = TaskHeaders(self.app, name, task.call | {"headers": options.get("headers")})
+                options |= _adapt_message(task, message, headers, producer.connection)
+                producer = _TaskProducer(self.app, task, message.headers, producer)
+            return send(producer, name, message, *values, **options)
+
+        return send_task_message
+
+
+def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connection: Any) -> dict[str, Any]:
+    """Move a message's delay to the broker, and return the options that its publish needs."""
+    fields = message.headers if "id" in message.headers else message.body  # The latter with task protocol 1.
+    task.id, delay, settings = fields["id"], own.delay_headers(), connection.transport_options
+    headers = own.error_headers() | own.values if settings.get("send_exceptions", True) else own.values
+    if link_of(connection) is None:
+        if task.call.get("countdown") or task.call.get("eta"):
+            fields["eta"] = fields["eta"] or delay[ETA_HEADER]
+        return {"headers": headers}
+    headers = own.debounce_headers | headers | delay
+    if own.debounce_headers:  # Nothing would end the wait for the result of a replaced call.
+        fields["ignore_result"] = task.is_debounced = True
+    if delay:
+        fields["eta"] = None
+        if message.sent_event:
+            message.sent_event["eta"] = delay[ETA_HEADER]
+    if not settings.get("confirm_publish", True):
+        return {"headers": headers}
+    if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
+        headers[RETURN_DUPLICATE_HEADER] = True
+    return {"headers": headers, "mandatory": True}
+
+
+class _TaskProducer:
+    """Stands for a kombu producer while Celery publishes one task, and then the event `task-sent`."""
+
+    def __init__(self, app: Any, task: OutgoingTask, headers: dict[str, Any], producer: Any) -> None:
+        self._app, self._task, self._headers, self._producer = app, task, headers, producer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._producer, name)
+
+    def publish(self, body: Any, **options: Any) -> None:
+        task = self._task
+        if task.state == "unsent" or options.get("headers") is self._headers:
+            task.body, task.options = body, options
+            self._publish_task()
+        elif task.state == "stored":  # A monitor would show a duplicate as pending forever.
+            self._producer.publish(body, **options)
+        else:
+            task.send_event = lambda producer: producer.publish(body, **options)
+
+    def _publish_task(self) -> None:
+        options = self._task.options
+        # The other transport always does this.
+        if options.get("expiration") is not None and isinstance(link_of(self._producer.connection), AmqpLink):
+            options["expiration"] = _ttl_s(options["expiration"], options["headers"])
+        if (batch := find_batch(self._app)) is None:
+            self._task.publish(self._producer)
+        else:
+            batch.add(self._task, self._producer)
+
+
+def _ttl_s(expires_s: float, headers: dict[str, Any]) -> float:
+    """Return the TTL of a task. The broker counts it from the end of the delay."""
+    if headers.get("expires") and has_expiry_grace(headers):
+        return min(expires_s + EXPIRY_GRACE_S, limits.TTL_MS_MAX / 1000)
+    delay_s: float = headers.get(DELAY_HEADER, 0) / 1000 if ETA_HEADER in headers else 0
+    return max(0, min(expires_s - delay_s, limits.TTL_MS_MAX / 1000))

@@ -17,7 +17,7 @@ from celery.utils.time import maybe_make_aware
 from kombu.common import ignore_errors
 
 from sybline import limits
-from sybline.celery.application.sending import TaskSender
+from sybline.celery.application.sending import has_setup
 from sybline.celery.beat.last_run import LastRun
 from sybline.celery.beat.sending import PUBLISH_OPTIONS, TIMEOUT_S, ClusterClock, announce
 from sybline.celery.beat.timetables import Once, Timetable, timetable_of
@@ -80,7 +80,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     """Runs `beat_schedule` without a state file. `sybline.celery.setup` makes it the default."""
 
     def __init__(self, app: Any, *values: Any, clock: Clock | None = None, **options: Any) -> None:
-        if not isinstance(app.send_task, TaskSender):
+        if not has_setup(app):
             raise TypeError("this scheduler needs an application with sybline.celery.setup(app)")
         self._clock, self._progress = ClusterClock(clock or SystemClock()), dict[str, _Progress]()
         catch_up_s = app.conf.get(CATCH_UP_SETTING)

@@ -9,6 +9,7 @@ from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RULE_HEADERS
+from sybline.celery.envelope import has_expiry_grace
 from sybline.celery.transport.notices import log_once
 from sybline.client.publish_options import PublishKeywords
 from sybline.queue_options.advice import unit_warnings
@@ -83,9 +84,8 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
     if priority := _read_property(properties, "priority"):
         options["priority"] = min(priority, limits.PRIORITY_MAX)
     if (ttl_ms := _read_property(properties, "expiration")) is not None:
-        is_awaited = "task" in headers and not headers.get("ignore_result")
         ttl_s = max(0.0, min(ttl_ms, limits.TTL_MS_MAX) / 1000 - delay_s)  # Sybline counts from the end of the delay
-        ttl_s += expiry_grace_s if is_awaited else 0
+        ttl_s += expiry_grace_s if has_expiry_grace(headers) else 0
         options["ttl"] = max(limits.TTL_MS_MIN / 1000, min(ttl_s, limits.TTL_MS_MAX / 1000))
     return options
 

@@ -1,0 +1,109 @@
+"""Wraps the calls of Celery's fixed classes: groups, chords, retries and eager mode. `patches.py` has the reasons."""
+
+import sys
+from collections.abc import Callable
+from functools import cache, wraps
+from typing import Any
+
+from celery.result import ResultBase, ResultSet
+from celery.utils.imports import symbol_by_name
+
+from sybline.celery import patches
+from sybline.celery.application.batches import flush_batches, open_batch
+from sybline.celery.application.sending import has_setup
+from sybline.celery.application.task_headers import TaskHeaders, retry_cause, sent_chord
+
+
+@cache  # The classes are patched once.
+def wrap_calls() -> None:
+    """Patch the classes. They behave as before for an application without `setup`."""
+    patches.IS_DUPLICATE.apply(ResultBase, _IsDuplicate())
+    _wrap(patches.SEND_GROUP, _send_group)
+    _wrap(patches.SEND_CHORD, _send_chord)
+    _wrap(patches.RETRY, _retry)
+    _wrap(patches.EAGER_TASK, _call_task)
+    _wrap(patches.EAGER_SIGNATURE, _apply_signature)
+
+
+def _wrap(patch: patches.Patch, around: Callable[..., Any]) -> None:
+    owner = symbol_by_name(patch.owner)
+    original = getattr(owner, patch.attribute)
+
+    @wraps(original)
+    def wrapper(self: Any, /, *values: Any, **options: Any) -> Any:
+        return around(original.__get__(self, type(self)), self, values, options)
+
+    patch.apply(owner, wrapper)
+
+
+def _by_name(names: tuple[str, ...], values: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
+    return options | dict(zip(names, values, strict=False))
+
+
+class _IsDuplicate:
+    """The default of `is_duplicate`. In a batch, the answer comes with the task's confirm."""
+
+    def __get__(self, result: Any, owner: type | None = None) -> bool:
+        if result is None:
+            return False
+        flush_batches()
+        return bool(vars(result).get("is_duplicate"))
+
+
+def _send_group(send: Callable[..., Any], group: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    app = group.app
+    if not has_setup(app) or app.conf.task_always_eager:
+        return send(*values, **options)
+    call = _by_name(patches.SEND_GROUP.parameters, values, options)
+    with open_batch(app, is_group=True, producer=call.get("producer")) as batch:
+        result = send(**(call | {"producer": call.get("producer") or batch.producer}))
+    if batch.dropped_from_groups:
+        _mark_duplicates(result, batch.dropped_from_groups)
+    return result
+
+
+def _mark_duplicates(result: Any, ids: set[str]) -> None:
+    """A group creates its results before it sends the tasks, and discards those of `send_task`."""
+    if isinstance(result, ResultSet):
+        for each in result.results:
+            _mark_duplicates(each, ids)
+    elif result.id in ids:
+        ids.remove(result.id)
+        result.is_duplicate = True
+
+
+def _send_chord(send: Callable[..., Any], _chord: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    call = _by_name(patches.SEND_CHORD.parameters, values, options)
+    token = sent_chord.set((call["header"], call["partial_args"] or ()))
+    try:
+        return send(*values, **options)
+    finally:
+        sent_chord.reset(token)
+
+
+def _retry(retry: Callable[..., Any], _task: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    given = _by_name(patches.RETRY.parameters, values, options).get("exc")
+    token = retry_cause.set(given if isinstance(given, BaseException) else sys.exception())
+    try:
+        return retry(*values, **options)
+    finally:
+        retry_cause.reset(token)
+
+
+def _call_task(send: Callable[..., Any], task: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    if has_setup(task.app) and task.app.conf.task_always_eager:
+        _check_call(task.app, task.name, _by_name(patches.EAGER_TASK.parameters, values, options))
+    return send(*values, **options)
+
+
+def _apply_signature(run: Callable[..., Any], signature: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    app = getattr(signature.type, "app", None)
+    if app is not None and has_setup(app) and app.conf.task_always_eager:
+        merged = signature.clone(*values, **options)
+        _check_call(app, signature.task, {**merged.options, "args": merged.args, "kwargs": merged.kwargs})
+    return run(*values, **options)
+
+
+def _check_call(app: Any, name: str, call: dict[str, Any]) -> None:
+    """Raise what sending the task would raise."""
+    TaskHeaders(app, name, call).delay_headers()

@@ -1,0 +1,67 @@
+"""A task on its way to the broker, and how a single one is published."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Literal
+
+from amqp.exceptions import MessageNacked
+from celery.app.task import Context
+
+from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.links import link_of
+from sybline.schedule_headers import SCHEDULE_HEADER
+
+
+@dataclass(eq=False)
+class OutgoingTask:
+    """One call of `send_task`."""
+
+    name: str
+    call: dict[str, Any]  # The keywords of that call.
+    id: str = ""
+    body: Any = None
+    options: dict[str, Any] = field(default_factory=dict)  # The keywords of kombu's `Producer.publish`.
+    state: Literal["unsent", "unconfirmed", "stored", "duplicate", "rejected"] = "unsent"
+    position: int = 0  # In its batch.
+    is_debounced: bool = False
+    was_unroutable: bool = False
+    result: Any = None
+    send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.
+
+    def publish(self, producer: Any) -> None:
+        """Publish the task with its retry policy, and wait for its confirm."""
+        link = link_of(connection := producer.connection)
+
+        def attempt() -> bool:
+            send = partial(producer.publish, self.body, **(self.options | {"retry": False}))
+            if link is None:
+                send()
+                return False
+            link.check_broker(producer.channel)
+            may_be_stored, self.state = self.state == "unconfirmed", "unconfirmed"
+            try:
+                return link.publish(producer.channel, send, needs_route=bool(self.options.get("declare")))
+            except (MessageNacked, *connection.channel_errors) as error:
+                if not (may_be_stored or isinstance(error, connection.connection_errors)):
+                    self.state = "rejected"
+                raise
+
+        self.state = "duplicate" if self.with_retries(producer, attempt)() else "stored"
+
+    def with_retries(self, producer: Any, attempt: Callable[[], Any]) -> Any:
+        """Return a function that calls `attempt` as often as `Producer.publish` would, and reconnects in between."""
+        if not self.options.get("retry"):
+            return attempt
+        policy = self.options.get("retry_policy") or {}
+        producer.connection.transport_options.update(policy)  # kombu's first attempt to connect reads it there.
+        return producer.connection.ensure(producer, attempt, **policy)
+
+    def revoke(self, app: Any) -> None:
+        """Store the result of a duplicate, so that nobody waits for it."""
+        headers = self.options["headers"]
+        # The copies of an occurrence share their id with the task that runs.
+        if not self.call.get("ignore_result") and SCHEDULE_HEADER not in headers:
+            request = Context(id=self.id, correlation_id=self.id, reply_to=self.options.get("reply_to"))
+            reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
+            app.backend.mark_as_revoked(self.id, reason, request=request)

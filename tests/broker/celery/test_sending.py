@@ -1,0 +1,198 @@
+"""What `setup` adds to a single call: keys, tenants and errors, also in eager mode and beside other packages."""
+
+import asyncio
+import hashlib
+import pickle
+from contextlib import contextmanager
+from functools import wraps
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from celery import Celery, Task, chord, group, uuid
+from celery.app.amqp import AMQP
+from celery.app.trace import build_tracer
+from kombu import Exchange, Queue
+
+from tests.support.amqp import serving_amqp
+from tests.support.celery_apps import connected_app, new_app, take_all, take_headers, url_of
+
+KEY, TENANT, ERROR = "x-deduplication-header", "x-sybline-group", "x-exception-message"
+
+
+def sync(account, full=False):
+    return account
+
+
+@pytest.fixture
+def app() -> Any:
+    return new_app(task_default_queue=uuid())
+
+
+def run(task: Any, headers: dict[str, Any], *args: Any) -> None:
+    """Run a task as a worker does, whose request is made of the message's headers."""
+    build_tracer(task.name, task, app=task.app)(headers["id"], args, {}, headers | {"delivery_info": {}})
+
+
+def count_keys(app: Any) -> int:
+    return len({each[KEY] for each in take_all(app)})
+
+
+@pytest.mark.parametrize(("options", "keys"), [({}, 2), ({"unique_per_tenant": False}, 1)])
+def test_tenant_from_a_function_is_part_of_the_key(app, options, keys) -> None:
+    tenants = iter("aba")
+    task = app.task(sync, shared=False, unique=True, tenant=lambda account: next(tenants), **options)
+    group([task.s(1)] * 3).delay()
+    assert count_keys(app) == keys
+
+
+@pytest.mark.parametrize(
+    ("options", "keys", "tenants"),
+    [({}, 1, ["a", "b"]), ({"unique_per_tenant": True}, 2, ["a", "b"]), ({"inherit_tenant": False}, 1, [None, None])],
+)
+def test_task_chooses_what_an_inherited_tenant_means(app, options, keys, tenants) -> None:
+    child = app.task(sync, shared=False, unique=True, **options)
+
+    @app.task(shared=False)
+    def parent():
+        child.delay(1)
+
+    for tenant in "ab":
+        run(parent, {"id": tenant, TENANT: tenant})
+    sent = take_all(app)
+    assert (len({each[KEY] for each in sent}), [each.get(TENANT) for each in sent]) == (keys, tenants)
+
+
+def test_header_of_a_tracer_hides_neither_key_nor_tenant(app) -> None:
+    @app.task(shared=False, unique=True)
+    def loop():
+        loop.delay()
+
+    loop.apply_async(headers={TENANT: "acme"})
+    run(loop, take_headers(app) | {"headers": {"trace": "1"}})
+    assert take_headers(app).items() >= {TENANT: "acme", "x-unique-retry": True}.items()
+
+
+def with_session(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function("session", *args, **kwargs)
+
+    return wrapper
+
+
+def test_decorator_that_adds_an_argument_makes_no_false_duplicates(app, caplog) -> None:
+    @app.task(shared=False, unique=["account"], typing=False)
+    @with_session
+    def task(session, account, full=False): ...
+
+    for account in "aba":
+        task.delay(account, True)
+    assert count_keys(app) == 2
+    assert caplog.text.count("pass account by keyword") == 1
+    for account, full in (("a", True), ("a", False), ("b", True)):
+        task.delay(account=account, full=full)
+    assert count_keys(app) == 2
+
+
+def test_key_of_release_0_8_stays_with_a_named_tenant_and_a_harmless_decorator(app) -> None:
+    @contextmanager
+    def atomic():
+        yield
+
+    options = {"unique": ["account"], "tenant": "account", "autoretry_for": (OSError,)}
+    app.task(atomic()(sync), name="sync", shared=False, **options).delay("acme", True)
+    assert take_headers(app)[KEY] == "sync:" + hashlib.sha256(b'{"account": "acme"}').hexdigest()[:32]
+
+
+@pytest.mark.parametrize("sends_exceptions", [True, False])
+def test_retry_carries_its_own_error_only(app, sends_exceptions: bool) -> None:
+    app.conf.broker_transport_options = {"send_exceptions": sends_exceptions}
+
+    @app.task(bind=True, shared=False, autoretry_for=(KeyError,))
+    def flaky(self):
+        if not self.request.retries:
+            raise KeyError("id")
+        self.retry(exc=OSError("down") if self.request.retries == 1 else None)
+
+    headers, errors = {"id": "1"}, []
+    for _ in range(3):
+        run(flaky, headers)
+        errors.append((headers := take_headers(app)).get(ERROR, ""))
+    expected = ["KeyError: 'id'", "OSError: down", ""] if sends_exceptions else [""] * 3
+    assert [each.partition("\n")[0] for each in errors] == expected
+    assert ("in flaky" in errors[0]) == sends_exceptions
+
+
+@pytest.mark.parametrize("is_eager", [True, False])
+@pytest.mark.parametrize("wrap", [lambda each: each, lambda each: group([each]), lambda each: each | each.clone()])
+@pytest.mark.parametrize(
+    ("options", "account", "call", "text"),
+    [
+        ({"tenant": "acount"}, 7, {}, "not one of its arguments"),
+        ({"tenant": "account"}, {"id": 7}, {}, "a tenant must be"),
+        ({"unique": True}, 7, {"unique": False}, "an option of a task"),
+        ({"unique_per_tenant": True}, 7, {}, "needs the option unique"),
+        ({"inherit_tenant": "no"}, 7, {}, "must be True or False"),
+        ({}, 7, {"countdown": 10**9}, "a delay can be at most"),
+    ],
+)
+def test_eager_mode_rejects_what_production_rejects(is_eager, wrap, options, account, call, text) -> None:
+    task = new_app(task_always_eager=is_eager).task(sync, shared=False, base=Task, **options)
+    with pytest.raises((TypeError, ValueError), match=text):
+        wrap(task.si(account).set(**call)).delay()
+
+
+def test_attributes_that_resemble_options_are_only_warned_of(app, caplog) -> None:
+    app.task(sync, shared=False, uniqe=True, _tenant=1, tenant=property(lambda _: "acme")).delay(1)
+    assert TENANT not in take_headers(app)
+    assert ["did you mean unique" in each for each in caplog.messages] == [True, False]
+
+
+def test_mock_of_send_task_sees_the_callers_arguments(app) -> None:
+    with patch.object(Celery, "send_task") as send_task:
+        app.send_task("sync", [1], countdown=5)
+    send_task.assert_called_once_with("sync", [1], countdown=5)
+
+
+def test_own_amqp_class_stays_and_results_can_be_pickled() -> None:
+    own = type("Own", (AMQP,), {"argsrepr_maxsize": 5})
+    app = new_app(amqp=own, backend="cache+memory://", task_default_queue="own-class")
+    result = app.task(sync, shared=False, tenant="account").delay("a long name")
+    assert "long name" not in (headers := take_headers(app))["argsrepr"]
+    assert headers[TENANT] == "a long name"
+    assert pickle.loads(pickle.dumps(result)) == result
+
+
+def test_chord_has_the_first_tenant_that_its_header_names(app, tmp_path) -> None:
+    app.conf.result_backend = f"file://{tmp_path}"
+    task = app.task(sync, shared=False, tenant="account")
+    chord([task.s(None), task.s("acme")], task.s()).delay()
+    assert take_headers(app).items() >= {"task": "celery.chord_unlock", TENANT: "acme"}.items()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+async def test_expired_task_frees_its_key(scheme: str) -> None:
+    def is_dropped() -> Any:
+        with connected_app(url_of(amqp, scheme)) as app:
+            return app.task(sync, shared=False, unique=True).apply_async([1], countdown=100, expires=200).is_duplicate
+
+    async with serving_amqp() as amqp:
+        dropped = []
+        for _ in range(3):
+            dropped.append(await asyncio.to_thread(is_dropped))
+            amqp.api.log.advance(110)
+        assert dropped == [False, True, False]
+
+
+@pytest.mark.slow
+async def test_countdown_of_a_quorum_queue_waits_in_that_queue() -> None:
+    def program() -> None:
+        queue = Queue("celery", Exchange("tasks", "topic"), "celery", queue_arguments={"x-queue-type": "quorum"})
+        with connected_app(url_of(amqp), task_queues=[queue]) as app:
+            app.send_task("sync", (), {}, 600)
+
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program)
+        assert amqp.api.log.machine.queue("celery").scheduled == 1
