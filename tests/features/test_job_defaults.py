@@ -146,3 +146,27 @@ async def test_error_text_is_rejected_before_the_cluster_can_store_it() -> None:
             "queue.declare", queue="amq.sybline.error", arguments={"delivery-tag": 1, "error": "E"}
         )
         assert "upgraded" in reply["reply_text"]
+
+
+async def test_only_a_redriven_job_is_marked_as_such(amqp) -> None:
+    channel = await amqp.channel()
+    await channel.call("queue.declare", queue="q", durable=True)
+    await channel.call("queue.declare", **ASKING)
+    async with connect(amqp.api) as broker:
+        await broker.publish("q", b"job")
+    assert "x-sybline-redriven" not in await fail(channel)
+    await ask(amqp, "RedriveMessages", "q-dlq")
+    assert (await fail(channel))["x-sybline-redriven"] is True
+
+
+@pytest.mark.parametrize(("version", "rule", "stored"), [(9, {}, 1), (8, {}, 0), (9, {"unique_for": 600}, 0)])
+async def test_worker_frees_only_the_key_of_an_unacked_job(version: int, rule: dict, stored: int) -> None:
+    async with serving_amqp(version=version) as amqp, connect(amqp.api) as broker:
+        channel, other = await amqp.channel(), await amqp.channel()
+        await channel.call("queue.declare", queue="q", durable=True)
+        await broker.publish("q", b"job", unique_key="k", unique_until="ack", **rule)
+        await channel.call("basic.get", queue="q")
+        for _ in range(2):
+            await other.call("queue.declare", queue="q", passive=True, arguments={"x-sybline-free-key": "k"})
+            await broker.publish("q", b"job", unique_key="k", unique_until="ack", **rule)
+        assert (await broker.queue_info("q")).ready == stored

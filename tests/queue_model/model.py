@@ -90,6 +90,7 @@ class Model(Messages):
             c.ChangeSchedule: self._change_schedule,
             c.CancelByKey: self._cancel,
             c.FreeKey: self._free_key,
+            c.FreeLeasedKey: self._free_leased_key,
             c.RunNow: self._run_now,
             c.Purge: self._purge,
             c.Redrive: self._redrive,
@@ -460,6 +461,12 @@ class Model(Messages):
             message.takes_key = False
         queue.end_time(key)
         return max(1, len(holders))
+
+    def _free_leased_key(self, queue: Queue, command: c.FreeLeasedKey) -> int:
+        oldest = [each for each in queue.holders(DIGESTS[command.digest]) if each.state == LEASED][:1]
+        for message in oldest:
+            message.takes_key = False
+        return len(oldest)
 
     def _run_now(self, queue: Queue, command: c.RunNow) -> int:
         chosen = [m for each in _ids(command.positions) for m in queue.in_state(SCHEDULED, DELAYED) if m.id == each]

@@ -249,7 +249,7 @@ class Sequence:
             self._apply(c.RunNow(self.root, name, ranges_of(m.id for m in messages if m.id and rng.random() < 0.6)))
             return
         for digest in rng.sample(list(DIGESTS), 2):
-            self._apply(rng.choice((c.CancelByKey, c.FreeKey))(self.root, name, digest))
+            self._apply(rng.choice((c.CancelByKey, c.FreeKey, c.FreeLeasedKey))(self.root, name, digest))
 
     # --- publishing ---
     def publish(self, rng: Random) -> None:

@@ -63,6 +63,7 @@ from sybline.state_machine.commands import (
     EnqueuePart,
     Expressions,
     FreeKey,
+    FreeLeasedKey,
     FreeUniqueKeys,
     KeepExchange,
     LeaseMessages,
@@ -485,7 +486,8 @@ class CommandLog:
         rule = {}
         if self._machine.version >= versions.OWN_UNIQUE_RULES:
             if rng.random() < 0.35:
-                by_key = rng.choice((CancelByKey, FreeKey))(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
+                kinds = [each for each in (CancelByKey, FreeKey, FreeLeasedKey) if each.since <= self._machine.version]
+                by_key = rng.choice(kinds)(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
                 return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))
             rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))
             if rng.random() < 0.3:

@@ -233,6 +233,7 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("ForgetSchedule", {"schedule": "s"}, "CreateQueue"),
         ("CancelByKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k"}, "PurgeQueue"),
+        ("FreeKey", {"unique_key": "k", "unacked_only": True}, "BatchAck"),
         ("RunMatching", {"all": True}, "PeekQueue"),
         ("PurgeMatching", {"filter": pb.MessageFilter(group="a")}, "PeekQueue"),
         ("RedriveMatching", {"filter": pb.MessageFilter(group="a")}, "RedriveQueue"),

@@ -8,7 +8,7 @@ from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER
+from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, REDRIVEN_HEADER
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
@@ -45,6 +45,8 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         if attempts and row.delivery.failures + 1 >= attempts:
             properties = add_header(properties, LAST_ATTEMPT_HEADER, True)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
+        if dead_letter_info is None and row.delivery.position in read.dead_letter_info:
+            properties = add_header(properties, REDRIVEN_HEADER, True)
         if dead_letter_info is not None or routing.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
             properties = add_delivery_metadata(

@@ -8,6 +8,9 @@ ERROR_QUEUE: Final = "amq.sybline.error"  # Declaring it sets the error text of 
 LAST_ATTEMPT_HEADER: Final = "x-last-attempt"  # Of a delivery that another nack would dead-letter.
 RETURN_DUPLICATE_HEADER: Final = "x-return-duplicate"  # Of a publish that wants a basic.return if it is dropped.
 DUPLICATE_TEXT: Final = "DUPLICATE"  # The reply text of that return.
+# These two are newer than the capability. A member of 0.8.0 ignores the argument, and sends no such header.
+FREE_KEY_ARGUMENT: Final = "x-sybline-free-key"  # Of a passive queue.declare: the unique key of a finished job.
+REDRIVEN_HEADER: Final = "x-sybline-redriven"  # Of a delivery that has come back from the dead letters.
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

@@ -1,6 +1,7 @@
 """Encodes deliveries in the columns (parallel repeated fields) of a ConsumeResponse."""
 
 from collections.abc import Sequence
+from typing import Literal
 
 from sybline.delivery.rows import Row, Rows
 from sybline.service.header_sets import read_header_set
@@ -71,9 +72,12 @@ def _add_destinations_priorities_and_groups(read: Rows, response: pb.ConsumeResp
 
 
 def _add_dead_letters(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
-    places: dict[DeadLetterInfo | None, int] = {}
-    numbers = [places.setdefault(read.dead_letter_info.get(row.delivery.position), len(places)) for row in read.rows]
-    response.dead_letters.extend(dead_letter_to_proto(each, to_wall) for each in places)
+    places: dict[DeadLetterInfo | Literal[False] | None, int] = {}  # False stands for a message without an entry.
+    origins = read.dead_letter_info
+    numbers = [places.setdefault(origins.get(row.delivery.position, False), len(places)) for row in read.rows]
+    response.dead_letters.extend(
+        pb.DeadLetter(redriven=True) if each is None else dead_letter_to_proto(each or None, to_wall) for each in places
+    )
     if len(places) > 1:
         response.dead_letter_numbers.extend(numbers)
 

@@ -162,7 +162,7 @@ class BodyReader:
 
     def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
-    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo | None]]:
         return self._machine().with_dead_letter_info(queue, deliveries)
 
     def _locate_bodies(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[Part]:

@@ -46,8 +46,8 @@ class Rows:
         "rows",
     )
 
-    def __init__(self, queue: str, dead_letter_info: Mapping[int, DeadLetterInfo]) -> None:
-        """`dead_letter_info` has the dead-letter metadata by delivery position."""
+    def __init__(self, queue: str, dead_letter_info: Mapping[int, DeadLetterInfo | None]) -> None:
+        """`dead_letter_info` has the dead-letter metadata by delivery position, and None for redriven jobs."""
         self.queue = queue
         self.dead_letter_info = dead_letter_info
         self.rows: list[Row] = []

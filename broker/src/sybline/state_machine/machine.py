@@ -143,6 +143,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteQueue: queues.decide_delete_queue,
     commands.CancelByKey: waiting_jobs.decide_cancel_by_key,
     commands.FreeKey: waiting_jobs.decide_free_key,
+    commands.FreeLeasedKey: waiting_jobs.decide_free_leased_key,
     commands.RunNow: waiting_jobs.decide_run_now,
     commands.Purge: queues.decide_purge,
     commands.Redrive: redrive.decide_redrive,

@@ -963,12 +963,14 @@ class CancelByKeyResponse(_message.Message):
     def __init__(self, cancelled: _Optional[int] = ...) -> None: ...
 
 class FreeKeyRequest(_message.Message):
-    __slots__ = ("name", "unique_key")
+    __slots__ = ("name", "unique_key", "unacked_only")
     NAME_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_KEY_FIELD_NUMBER: _ClassVar[int]
+    UNACKED_ONLY_FIELD_NUMBER: _ClassVar[int]
     name: str
     unique_key: str
-    def __init__(self, name: _Optional[str] = ..., unique_key: _Optional[str] = ...) -> None: ...
+    unacked_only: bool
+    def __init__(self, name: _Optional[str] = ..., unique_key: _Optional[str] = ..., unacked_only: _Optional[bool] = ...) -> None: ...
 
 class FreeKeyResponse(_message.Message):
     __slots__ = ("was_taken",)

@@ -261,20 +261,22 @@ class ConsumeResponse(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ..., session: _Optional[_Union[ConsumerSession, _Mapping]] = ..., acks_affect_publishes: _Optional[bool] = ..., acks_affect_other_keys: _Optional[bool] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
-    __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths")
+    __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths", "redriven")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     FIRST_FAILED_MS_FIELD_NUMBER: _ClassVar[int]
     LAST_FAILED_MS_FIELD_NUMBER: _ClassVar[int]
     DEATHS_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     queue: str
     reason: str
     failures: int
     first_failed_ms: int
     last_failed_ms: int
     deaths: _containers.RepeatedCompositeFieldContainer[Death]
-    def __init__(self, queue: _Optional[str] = ..., reason: _Optional[str] = ..., failures: _Optional[int] = ..., first_failed_ms: _Optional[int] = ..., last_failed_ms: _Optional[int] = ..., deaths: _Optional[_Iterable[_Union[Death, _Mapping]]] = ...) -> None: ...
+    redriven: bool
+    def __init__(self, queue: _Optional[str] = ..., reason: _Optional[str] = ..., failures: _Optional[int] = ..., first_failed_ms: _Optional[int] = ..., last_failed_ms: _Optional[int] = ..., deaths: _Optional[_Iterable[_Union[Death, _Mapping]]] = ..., redriven: _Optional[bool] = ...) -> None: ...
 
 class Death(_message.Message):
     __slots__ = ("queue", "reason", "count", "at_ms")

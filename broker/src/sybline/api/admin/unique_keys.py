@@ -4,7 +4,7 @@ from sybline import limits
 from sybline.service.call import Call
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, invalid
-from sybline.state_machine.commands import CancelByKey, FreeKey
+from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Moved
@@ -23,17 +23,22 @@ class UniqueKeyMethods:
 
     async def free_key(self, call: Call, request: pb.FreeKeyRequest) -> bytes:
         """Free a key, and keep its messages."""
-        return pb.FreeKeyResponse(was_taken=await self._execute(call, request, FreeKey) > 0).SerializeToString()
+        kind = FreeLeasedKey if request.unacked_only else FreeKey
+        return pb.FreeKeyResponse(was_taken=await self._execute(call, request, kind) > 0).SerializeToString()
 
     async def _execute(
-        self, call: Call, request: pb.CancelByKeyRequest | pb.FreeKeyRequest, kind: type[CancelByKey | FreeKey]
+        self,
+        call: Call,
+        request: pb.CancelByKeyRequest | pb.FreeKeyRequest,
+        kind: type[CancelByKey | FreeKey | FreeLeasedKey],
     ) -> int:
         """Repeat a command until it has covered all messages with the key, within the call's deadline."""
         check_known_fields(request, "request")
         check_queue_name(request.name, field="name")
         if not request.unique_key:
             raise invalid("unique_key", "unique_key must not be empty")
-        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        action = Action.BATCH_ACK if kind is FreeLeasedKey else Action.PURGE_QUEUE
+        await self._gate.authorize(call, action, (request.name,))
         command, total = kind(call.caller, request.name, digest_of_key(request.unique_key.encode())), 0
         while True:
             reply = await self._gate.execute(call, command)

@@ -5,7 +5,7 @@ A declaration or binding that changes nothing is not written to the log, and any
 
 from sybline import limits
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import JOB_DEFAULTS_ARGUMENT
+from sybline.amqp_codec.extensions import FREE_KEY_ARGUMENT, JOB_DEFAULTS_ARGUMENT
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
@@ -26,6 +26,7 @@ from sybline.state_machine import commands
 from sybline.state_machine.accounts.expressions import permissions_to_bind, permissions_to_forward, required_permissions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import DeclarePassively
@@ -136,7 +137,16 @@ class QueueMethods:
             reply = await client.queue_declarations().set_job_defaults(name, enabled=True)
             if isinstance(reply, Rejected):
                 raise client.error(reply)
+        if method.passive and FREE_KEY_ARGUMENT in method.arguments:
+            await self._free_key(name, method.arguments[FREE_KEY_ARGUMENT])
         await client.queue_declarations().reset_idle_expiry(queue)
+
+    async def _free_key(self, name: str, key: object) -> None:
+        if not (isinstance(key, str) and key):
+            raise precondition_failed(f"{FREE_KEY_ARGUMENT} must be a unique key, as a text")
+        check_utf8(key)
+        if self._machine().version >= commands.FreeLeasedKey.since:  # Until then, only the ack frees the key.
+            await self._client.execute(commands.FreeLeasedKey(self._client.login, name, digest_of_key(key.encode())))
 
     def _check_regex_permissions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:
         needs = required_permissions(Action.CREATE_QUEUE, name)

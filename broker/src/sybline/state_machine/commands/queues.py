@@ -13,7 +13,13 @@ from sybline.state_machine.declared.stored_options import (
     StoredOptions,
     min_version_for_options,
 )
-from sybline.state_machine.versions import CHANGED_JOBS, GROUP_LIMITS, JOB_DEFAULTS, SCHEDULES
+from sybline.state_machine.versions import (
+    CHANGED_JOBS,
+    GROUP_LIMITS,
+    JOB_DEFAULTS,
+    KEYS_FREED_BEFORE_RESULTS,
+    SCHEDULES,
+)
 
 
 class DeclareQueue(Command, frozen=True, tag=16):
@@ -78,6 +84,15 @@ class FreeKey(Command, frozen=True, tag=211):
     queue: str
     digest: bytes
     since = CHANGED_JOBS
+
+
+class FreeLeasedKey(Command, frozen=True, tag=217):
+    """Free a unique key of its oldest leased message, whose job has finished. The key's time runs on (F-23)."""
+
+    caller: Caller
+    queue: str
+    digest: bytes
+    since = KEYS_FREED_BEFORE_RESULTS
 
 
 class RunNow(Command, frozen=True, tag=212):
@@ -237,6 +252,7 @@ QueueCommand: TypeAlias = (
     | Purge
     | CancelByKey
     | FreeKey
+    | FreeLeasedKey
     | RunNow
     | Redrive
     | Bind

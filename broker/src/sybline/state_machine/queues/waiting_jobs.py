@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from sybline import limits
-from sybline.state_machine.commands import CancelByKey, FreeKey, RunNow
+from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey, RunNow
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authorise
@@ -13,6 +13,7 @@ from sybline.state_machine.queues import peeking, removal, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.enqueue import storing
 from sybline.state_machine.queues.leases import requeuing
+from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
@@ -84,6 +85,21 @@ def decide_free_key(state: State, meta: Meta, command: FreeKey) -> Decision:
         unique.free(MessageRange(key, 1, 0, 0) for key, _, _ in rows)
         unique.end_windows(command.digest)
         return Moved(max(1, len(rows)))
+
+    return change
+
+
+def decide_free_leased_key(state: State, meta: Meta, command: FreeLeasedKey) -> Decision:
+    """Handle FreeLeasedKey. The reply is 1 if a leased message took the key."""
+    if isinstance(queue := find_consumed_queue(state, command.caller, command.queue, Action.BATCH_ACK), Rejected):
+        return queue
+    holders = islice(uniqueness.find_holders(queue, UniqueRule(command.digest)), limits.KEY_HOLDERS_PER_COMMAND_MAX)
+    if not (leased := [key for key, _, _ in holders if queue.leased.at(key) is not None]):
+        return Moved(0)
+
+    def change() -> AnyReply:
+        queue.ensure_unique_keys().free([MessageRange(min(leased), 1, 0, 0)])
+        return Moved(1)
 
     return change
 

@@ -120,22 +120,28 @@ class DeliveryReads:
 
     def with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
-    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo | None]]:
         """Return the deliveries, and their dead-letter metadata keyed by each delivery's first message id.
 
-        A delivery is a range of messages. It is split wherever the metadata changes.
+        A delivery is a range of messages. It is split wherever the metadata changes. In a queue with job defaults,
+        messages that were moved in without metadata, as by a redrive, have the entry None.
         """
         found = self._state.queues.get(queue)
         if found is None or not found.read_only_counters.moved_in or not len(found.moves):
             return deliveries, {}
         cut: list[Delivery] = []
-        reasons: dict[int, DeadLetterInfo] = {}
+        reasons: dict[int, DeadLetterInfo | None] = {}
+
+        def origin_of(position: int) -> tuple[DeadLetterInfo | None, bool]:
+            record = found.moves.get(found.moves.key_of(position))
+            return (None, False) if record is None else (record.dead_letter_info, found.has_job_defaults)
+
         for delivery in deliveries:
             positions = range(delivery.position, delivery.position + delivery.count)
-            for dead_letter_info, group in groupby(positions, found.moves.dead_letter_info_of):
+            for (dead_letter_info, is_moved_job), group in groupby(positions, origin_of):
                 first, *others = group
                 cut.append(structs.replace(delivery, position=first, count=1 + len(others)))
-                if dead_letter_info is not None:
+                if dead_letter_info is not None or is_moved_job:
                     reasons[first] = dead_letter_info
         return cut, reasons
 
