@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from celery import Celery
 from celery.concurrency import solo
+from celery.worker.consumer import Consumer
 from kombu import Connection, Exchange, Producer, Queue
 
 from sybline.celery import events
@@ -13,21 +14,23 @@ from tests.broker.celery.kombu_programs import receive, use
 from tests.support.api_server import Api
 
 
-class Worker:
+class Worker(events.EventBatching, Consumer):
     """Celery's dispatcher on an event loop that the test turns."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, pool: object = None) -> None:
         self.now_s = 0.0
         self.messages: list[list[str]] = []
         self.due: list[tuple[float, Callable[[], None]]] = []
-        self.hub, self.pool = self, None
+        self.hub, self.pool = self, pool
+        self.controller, self.task_buckets, self._flush_events_promise = None, {}, self._flush_events
+        self.connection_errors = self.channel_errors = ()
+        self._ready = SimpleNamespace(add=self.call_soon)  # Older releases of Celery use this.
         monkeypatch.setattr(events, "monotonic", lambda: self.now_s)
-        self.step = events.EventBatching(self)
         self.event_dispatcher = Celery(set_as_current=False).events.Dispatcher(
             Connection("memory://"), buffer_group=["task"], on_send_buffered=self.on_send_event_buffered
         )
         self.event_dispatcher.producer.publish = lambda body, **_: self.messages.append([each["uuid"] for each in body])
-        self.step.start(self)
+        self.on_ready()
 
     def call_soon(self, function: Callable[[], None]) -> None:
         self.call_later(0.0, function)
@@ -59,15 +62,15 @@ def test_stopping_worker_holds_back_no_event(monkeypatch: pytest.MonkeyPatch) ->
     worker = Worker(monkeypatch)
     worker.turn(1.0, "a")
     worker.turn(1.01, "b")
-    worker.step.stop(worker)
+    worker.on_close()
     assert worker.messages == [["a"], ["b"]]
     assert worker.turn(1.02, "c") == [["a"], ["b"], ["c"]]
 
 
-def test_solo_worker_flushes_its_events_as_celery_does() -> None:
-    consumer = SimpleNamespace(pool=object.__new__(solo.TaskPool), on_send_event_buffered=print)
-    events.EventBatching(consumer)
-    assert consumer.on_send_event_buffered is print
+def test_solo_worker_flushes_its_events_as_celery_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    worker = Worker(monkeypatch, object.__new__(solo.TaskPool))
+    worker.turn(1.0, "a")
+    assert worker.turn(1.01, "b") == [["a"], ["b"]]
 
 
 async def test_message_for_keys_and_patterns_of_a_topic_exchange_takes_one_log_entry(api: Api) -> None:

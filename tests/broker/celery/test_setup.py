@@ -15,8 +15,10 @@ from billiard.einfo import ExceptionInfo
 from celery import Celery
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
-from sybline.celery.application.consuming import JobQueues
-from sybline.celery.application.installation import StartChecks
+from sybline.celery.application.installation import JobWorker
+from sybline.celery.application.requests import JobRequest
+from sybline.celery.links import AmqpLink
+from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
 from sybline.job_options import JobOptions
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server
@@ -30,8 +32,9 @@ def sync(account, full=False, **more):
 
 
 def start(app: Any) -> None:
-    worker = SimpleNamespace(app=app, prefetch_multiplier=app.conf.worker_prefetch_multiplier)
-    StartChecks(worker).create(worker)
+    multiplier = app.conf.worker_prefetch_multiplier
+    worker = SimpleNamespace(app=app, prefetch_multiplier=multiplier, hostname="one@here", consumer_cls=object)
+    JobWorker(worker).create(worker)
 
 
 @pytest.mark.parametrize(
@@ -131,13 +134,12 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
     app = new_app(task_default_queue="aborted", backend="cache+memory://")
     task = app.task(sync, shared=False, throws=(Exception,))
     result = task.apply_async([7], headers={"x-last-attempt": True})
-    consumer = Mock(app=app, pool=None, conninfo=app.connection("amqp://"))  # It never connects.
-    JobQueues(consumer)
-    consumer.update_strategies()
+    kind = with_mixin(task.Request, JobRequest)
+    kind.job_consumer = Mock(link=AmqpLink())
     with app.connection() as connection:
         message = connection.default_channel.basic_get("aborted", no_ack=True)
     requeues = []
-    request = task.Request(message, app=app, on_reject=lambda _log, _errors, requeue: requeues.append(requeue))
+    request = kind(message, app=app, on_reject=lambda _log, _errors, requeue: requeues.append(requeue))
     try:
         raise error
     except type(error):

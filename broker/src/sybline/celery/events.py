@@ -8,47 +8,52 @@ import math
 from time import monotonic
 from typing import Any, Final
 
-from celery import bootsteps
+from celery.concurrency import solo
+from kombu.common import ignore_errors
 
 EVENT_LINGER_S: Final = 0.05  # The least time between two flushes. Celery also flushes a buffer of 24 events.
 
 
-class EventBatching(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
-    """Flushes task events at once after a quiet time, and otherwise EVENT_LINGER_S after the last flush."""
+class EventBatching:
+    """A mixin for a worker's consumer. It flushes at once, but at least EVENT_LINGER_S after the last flush."""
 
-    requires = ("celery.worker.consumer.events:Events",)
+    hub: Any
+    pool: Any
+    event_dispatcher: Any
+    _may_linger = _is_flush_scheduled = False
+    _flushed_s = -math.inf
 
-    def __init__(self, consumer: Any, **options: Any) -> None:
-        super().__init__(consumer, **options)
-        self._consumer = consumer
-        self._is_running = self._is_scheduled = False
-        self._flushed_s = -math.inf
-        # A solo worker's timers wait for its next task, however long that runs.
-        if "celery.concurrency.solo" not in {kind.__module__ for kind in type(consumer.pool).__mro__}:
-            consumer.on_send_event_buffered = self._on_buffered
+    @property
+    def _consumer(self) -> Any:
+        return super()
 
-    def start(self, consumer: Any) -> None:
-        self._is_running, self._is_scheduled = True, False  # A reconnect has cancelled the timer.
+    def on_ready(self) -> None:
+        self._may_linger = not isinstance(self.pool, solo.TaskPool)  # Its timers wait for the next task to end.
+        self._consumer.on_ready()
 
-    def stop(self, consumer: Any) -> None:
-        self._is_running = False
-        if self._is_scheduled:
-            self._flush()
+    def on_close(self) -> None:
+        """Celery calls this before a reconnect or a shutdown, which end the timer."""
+        self._may_linger = False
+        if self._is_flush_scheduled:
+            ignore_errors(self, self._flush_batch)
+        self._consumer.on_close()
 
-    def _on_buffered(self) -> None:
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            self._consumer.hub.call_soon(self._flush_or_linger)  # The caller may be a thread of the pool.
+    def on_send_event_buffered(self) -> None:
+        if not self._may_linger:
+            self._consumer.on_send_event_buffered()
+        elif not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
+            self.hub.call_soon(self._flush_or_linger)  # The caller may be a thread of the pool.
 
     def _flush_or_linger(self) -> None:
         wait_s = self._flushed_s + EVENT_LINGER_S - monotonic()
-        if self._is_running and wait_s > 0:
-            self._consumer.hub.call_later(wait_s, self._flush)
+        if self._may_linger and wait_s > 0:
+            self.hub.call_later(wait_s, self._flush_batch)
         else:
-            self._flush()
+            self._flush_batch()
 
-    def _flush(self) -> None:
-        self._is_scheduled = False
-        if dispatcher := self._consumer.event_dispatcher:
-            dispatcher.flush()
+    def _flush_batch(self) -> None:
+        self._is_flush_scheduled = False
+        if self.event_dispatcher:
+            self.event_dispatcher.flush()
         self._flushed_s = monotonic()

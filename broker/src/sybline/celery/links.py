@@ -29,6 +29,12 @@ class BrokerLink(Protocol):
     def is_last_attempt(self, message: Any) -> bool:
         """Return whether requeuing a message would dead-letter it."""
 
+    def is_redriven(self, message: Any) -> bool:
+        """Return whether a message has come back from the dead letters."""
+
+    def free_key(self, channel: Any, queue: str, key: str) -> None:
+        """Free the unique key of a running task, and wait for the commit. Before state version 9, do nothing."""
+
 
 class AmqpLink:
     """The link for `amqp://`."""
@@ -69,6 +75,12 @@ class AmqpLink:
 
     def is_last_attempt(self, message: Any) -> bool:
         return bool(message.headers.get(extensions.LAST_ATTEMPT_HEADER))
+
+    def is_redriven(self, message: Any) -> bool:
+        return bool(message.headers.get(extensions.REDRIVEN_HEADER))
+
+    def free_key(self, channel: Any, queue: str, key: str) -> None:
+        channel.queue_declare(queue, passive=True, arguments={extensions.FREE_KEY_ARGUMENT: key})
 
 
 def link_of(connection: Any) -> BrokerLink | None:

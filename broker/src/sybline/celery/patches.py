@@ -131,3 +131,42 @@ IS_DUPLICATE: Final = Patch(
 # --- schedulers ---
 
 # --- workers ---
+STORE_RESULT: Final = Patch(
+    "worker",
+    "celery.backends.base:Backend",
+    "store_result",
+    "No signal is sent between a task's return and its result, where its unique key must be freed.",
+    ("task_id", "result", "state", "request"),
+)
+REJECT_ON_WORKER_LOST: Final = Patch(
+    "worker",
+    "celery:Task",
+    "reject_on_worker_lost",
+    "Celery reads it from the task, so a request cannot turn it off for its own last attempt.",
+)
+DRAIN_EVENTS: Final = Patch(
+    "worker",
+    "kombu:Connection",
+    "drain_events",
+    "If a greenlet's ack notices a lost connection first, kombu reconnects silently, without any consumer.",
+)
+FRAME_WRITER: Final = Patch(
+    "worker",
+    "amqp:Connection",
+    "frame_writer",
+    "A second thread sends heartbeats, and older releases of py-amqp share one buffer without a lock.",
+)
+SOFT_SHUTDOWN: Final = Patch(
+    "worker",
+    "celery.worker:WorkController",
+    "wait_for_soft_shutdown",
+    "It blocks the worker's loop, and its heartbeats, before any signal is sent.",
+    since=(5, 5),
+)
+RATE_LIMIT: Final = Patch(
+    "worker",
+    "celery.worker.consumer:Consumer",
+    "_schedule_bucket_request",
+    "Our subclass overrides this private method, because nothing else reports that a task waits for its `rate_limit`.",
+    ("bucket",),
+)

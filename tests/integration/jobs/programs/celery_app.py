@@ -10,10 +10,12 @@ from celery.exceptions import Ignore
 from job_notes import note
 
 import sybline.celery
+from sybline import unknown_jobs
 
 app = Celery("shop", broker=os.environ["BROKER_URL"], backend=f"file://{Path.cwd()}/results")
 sybline.celery.setup(app)
 app.conf.update(worker_lost_wait=0.5, task_default_queue="jobs", worker_proc_alive_timeout=60)
+unknown_jobs.WAIT_MS = 1
 
 
 def behave(task, name):

@@ -1,1 +1,1 @@
-"""What `setup` adds to an application: `sending.py` for senders, and `consuming.py` for workers."""
+"""What `setup` adds to an application. `installation.py` adds `sending.py` to senders and `consuming.py` to workers."""

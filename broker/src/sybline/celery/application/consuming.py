@@ -1,32 +1,27 @@
-"""The workers of an application with `setup`: they prepare their queues, and dead-letter failed tasks."""
+"""Extends the consumer of a worker with `setup`: its queues, its prefetch, and the messages that it cannot run."""
 
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
-from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps
-from celery.exceptions import Ignore, Reject, TimeLimitExceeded, WorkerLostError
-from celery.utils.imports import symbol_by_name
-from celery.utils.serialization import UnpickleableExceptionWrapper
+from celery.concurrency import solo
+from celery.worker import state
+from kombu.common import ignore_errors
+from kombu.message import Message
 
-from sybline.celery.envelope import ETA_HEADER
-from sybline.celery.links import AmqpLink, BrokerLink, link_of
+from sybline.celery import patches
+from sybline.celery.application.acks import AckQueue, Keepalive
+from sybline.celery.application.defaults import CELERY_MULTIPLIER
+from sybline.celery.application.requests import JobRequest
+from sybline.celery.application.unknown_tasks import UnknownTasks
+from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.mixins import with_mixin
 from sybline.job_support import explain_missing_defaults
 from sybline.util.error_texts import describe_error
 
-# The default of `task_acks_on_failure_or_timeout`. Celery takes it for True, and so stores results and calls error
-# callbacks as usual. With False, it would requeue a task at its time limit.
-DEAD_LETTER: Final = "dead-letter"
-_HANDLED_EVENTS: Final = ("task-succeeded", "task-retried", "task-revoked")
 log = logging.getLogger(__name__)
-
-
-def ack_setting(task: Any, name: str) -> object:
-    """Return a task's `acks_on_failure` or `acks_on_timeout`, which are one setting before Celery 5.7."""
-    return getattr(task, name, task.acks_on_failure_or_timeout)
 
 
 class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
@@ -36,64 +31,37 @@ class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
-        self._consumer = consumer
-        is_green = getattr(consumer.pool, "is_green", False)
-        if is_green and not options.get("without_heartbeat") and isinstance(link_of(consumer.conninfo), AmqpLink):
+        if consumer.pool.is_green and not options.get("without_heartbeat") and isinstance(consumer.link, AmqpLink):
             log.warning("With this pool, Celery can hang after losing its connection: pass --without-heartbeat")
-        consumer.update_strategies = partial(self._update_strategies, consumer.update_strategies)
-        consumer.add_task_queue = partial(self._add_queue, consumer.add_task_queue)
-        consumer.on_unknown_task = partial(self._on_invalid, consumer.on_unknown_task)
-        consumer.on_invalid_task = partial(self._on_invalid, consumer.on_invalid_task)
-        consumer.on_decode_error = partial(self._on_undecodable, consumer.on_decode_error)
 
     def start(self, consumer: Any) -> None:
         if (link := link_of(consumer.connection)) is not None:
             link.check_broker(consumer.connection.default_channel)
-            for queue in consumer.task_consumer.queues:
-                self._prepare(link, queue)
-        if isinstance(link, AmqpLink):
+        for queue in consumer.task_consumer.queues:
+            _prepare_queue(consumer, queue)
+        if isinstance(link, AmqpLink) and consumer.hub is None:
             _report_lost_connection(consumer.connection)
 
-    def _add_queue(self, add: Callable[..., None], queue: str, *values: Any, **options: Any) -> None:
-        add(queue, *values, **options)
-        if (link := link_of(self._consumer.connection)) is not None:
-            self._prepare(link, self._consumer.app.amqp.queues[queue])
 
-    def _prepare(self, link: BrokerLink, queue: Any) -> None:
-        if queue.auto_delete or queue.exclusive:  # Each such queue could leave a dead-letter queue behind.
-            return
-        connection = self._consumer.connection
-        with connection.channel() as channel:  # An error closes it.
-            try:
-                link.set_job_defaults(channel, queue.name)
-            except connection.connection_errors:
-                raise
-            except connection.channel_errors as error:
-                log.warning("%s", explain_missing_defaults(queue.name, connection.virtual_host or "", error))
+def _is_temporary(queue: Any) -> bool:
+    return bool(queue.auto_delete or queue.exclusive)
 
-    def _update_strategies(self, update: Callable[[], None]) -> None:
-        connection = self._consumer.conninfo
-        for task in self._consumer.app.tasks.values():
-            if not issubclass(base := symbol_by_name(task.Request), _DeadLettering):
-                task.Request = type(base.__name__, (_DeadLettering, base), {"_broker": connection})
-        update()
 
-    def _on_invalid(self, log_and_reject: Callable[..., None], body: Any, message: Any, error: Exception) -> None:
-        text = f"NotRegistered: {error}" if isinstance(error, KeyError) else describe_error(error)
-        _explain_reject(self._consumer.conninfo, message, text)
-        log_and_reject(body, message, error)
-
-    def _on_undecodable(self, log_and_ack: Callable[..., None], message: Any, error: Exception) -> None:
-        _explain_reject(self._consumer.conninfo, message, describe_error(error))
-        message.ack = message.reject
-        log_and_ack(message, error)
+def _prepare_queue(consumer: Any, queue: Any) -> None:
+    connection = consumer.connection
+    if (link := link_of(connection)) is None or _is_temporary(queue):  # Each could leave a dead-letter queue behind.
+        return
+    with connection.channel() as channel:  # An error closes it.
+        try:
+            link.set_job_defaults(channel, queue.name)
+        except connection.connection_errors:
+            raise
+        except connection.channel_errors as error:
+            log.warning("%s", explain_missing_defaults(queue.name, connection.virtual_host or "", error))
 
 
 def _report_lost_connection(connection: Any) -> None:
-    """Make a worker's loop fail once its connection is lost, so that Celery restarts its consumers.
-
-    With gevent, a task's ack can notice the loss first. kombu would then reconnect silently, without any consumer.
-    """
+    """Make a worker's loop fail once its connection is lost, so that Celery restarts its consumers."""
     original, drain_events = connection.connection, connection.drain_events
 
     def drain_if_connected(**options: Any) -> Any:
@@ -101,97 +69,170 @@ def _report_lost_connection(connection: Any) -> None:
             raise ConnectionError("the connection to the broker was lost")
         return drain_events(**options)
 
-    connection.drain_events = drain_if_connected
+    patches.DRAIN_EVENTS.apply(connection, drain_if_connected)
 
 
-def _explain_reject(connection: Any, message: Any, error: str) -> None:
-    """Add an error text to a message's reject. Celery sends that later, from the thread that owns the connection."""
-    link, reject = link_of(connection), message.reject
-    if link is None or not connection.transport_options.get("send_exceptions", True):
-        return
+class JobConsumer:
+    """A mixin for the class that `worker_consumer` names."""
 
-    def reject_with_text(requeue: bool = False) -> None:
-        link.set_error_text(message, error)
-        reject(requeue=requeue)
+    app: Any
+    conninfo: Any
+    connection_errors: tuple[type[Exception], ...]
+    controller: Any
+    pool: Any
+    prefetch_multiplier: int
+    qos: Any
+    task_buckets: dict[str, Any]
+    task_consumer: Any
 
-    message.reject = reject_with_text
-
-
-def _describe_failure(error: BaseException) -> str:
-    if isinstance(error, Reject) and isinstance(error.reason, BaseException):
-        error = error.reason
-    return describe_error(error.restore() if isinstance(error, UnpickleableExceptionWrapper) else error)
-
-
-class _DeadLettering:
-    """A mixin for a task's `Request` class, which rejects the message where Celery would ack a failure."""
-
-    _broker: Any  # A kombu connection with the worker's settings.
-    _failure: BaseException | None = None  # While Celery handles it.
-    _is_ack_due = False
-    task: Any
-    message: Any
-    request_dict: dict[str, Any]
-
-    def __init__(self, *values: Any, **options: Any) -> None:
-        super().__init__(*values, **options)
-        if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
-            self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
+    def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
+        self.link = link_of(options["app"].connection_for_read())
+        self.acks = AckQueue(options["hub"])
+        self.keepalive = Keepalive(self.acks)
+        self._unknown_tasks = UnknownTasks(self)
+        self._queues_by_tag: dict[str, str] = {}
+        self._added_prefetch = 0
+        self._is_stopping = False
+        # The loop itself runs the task, or waits for a free greenlet.
+        if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
+            on_task_request = self.keepalive.active()(on_task_request)
+        self._base.__init__(on_task_request, *values, **options)
+        if patches.SOFT_SHUTDOWN.is_needed:
+            wait = self.controller.wait_for_soft_shutdown
+            patches.SOFT_SHUTDOWN.apply(self.controller, partial(self._wait_for_soft_shutdown, wait))
 
     @property
     def _base(self) -> Any:
         return super()
 
-    def on_timeout(self, soft: bool, timeout: float) -> Any:
-        with self._handling(TimeLimitExceeded(timeout)):
-            return self._base.on_timeout(soft, timeout)
+    # --- connections and queues ---
+    def connect(self) -> Any:
+        self._queues_by_tag, self._added_prefetch = {}, 0
+        self._unknown_tasks.held.clear()
+        return self._base.connect()
 
-    def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
-        error, task = exc_info.exception, self.task
-        error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-        is_lost = isinstance(error, WorkerLostError | SystemExit | KeyboardInterrupt)
-        is_aborted = is_lost or isinstance(error, TimeLimitExceeded | MemoryError)  # Even with `throws=(Exception,)`.
-        if isinstance(error, (Ignore, *task.throws)) and not is_aborted:
-            return self._base.on_failure(exc_info, *values, **options)
-        requeues, link = task.reject_on_worker_lost, link_of(self._broker)
-        is_last = is_lost and link is not None and link.is_last_attempt(self.message)
-        if is_last:
-            task.reject_on_worker_lost = False  # Celery then stores the failure, and calls the error callbacks.
+    def ensure_connected(self, conn: Any) -> Any:
+        connection = self._base.ensure_connected(conn)
+        if isinstance(self.link, AmqpLink):
+            self.keepalive.watch(connection.connection)
+        return connection
+
+    def add_task_queue(self, queue: str, *values: Any, **options: Any) -> None:
+        self._base.add_task_queue(queue, *values, **options)
+        _prepare_queue(self, self.app.amqp.queues[queue])
+
+    def job_queue_of(self, message: Any) -> str:
+        """Return the queue of a message that has just arrived, or "" if that has no job defaults."""
+        tag = message.delivery_info.get("consumer_tag")
+        if self.link is not None and tag not in self._queues_by_tag:
+            tags = self.task_consumer._active_tags
+            for queue in self.task_consumer.queues:
+                self._queues_by_tag[tags.get(queue.name)] = "" if _is_temporary(queue) else queue.name
+        return self._queues_by_tag.get(tag, "")
+
+    def update_strategies(self) -> None:
+        for task in self.app.tasks.values():
+            task.Request = with_mixin(task.Request, JobRequest)
+            task.Request.job_consumer = self
+        self._base.update_strategies()
+
+    # --- acks ---
+    def register_with_event_loop(self, hub: Any) -> None:
+        self.acks.register()
+        self._base.register_with_event_loop(hub)
+
+    def call_soon(self, p: Any, *values: Any, **options: Any) -> Any:
+        if isinstance(getattr(p, "__self__", None), Message):  # Celery has `call_soon_ack` only from 5.7 on.
+            return self.acks.submit(p, *values, **options)
+        return self._base.call_soon(p, *values, **options)
+
+    def call_soon_ack(self, p: Any, *values: Any, **options: Any) -> None:
+        self.acks.submit(p, *values, **options)
+
+    @property
+    def sends_exceptions(self) -> bool:
+        return bool(self.conninfo.transport_options.get("send_exceptions", True))
+
+    def set_error_text(self, message: Any, error: str) -> None:
+        """Set the error text of the reject that follows, which also reports a lost connection."""
+        if self.link is not None and self.sends_exceptions:
+            ignore_errors(self, self.link.set_error_text, message, error)
+
+    # --- prefetch ---
+    @property
+    def max_prefetch_count(self) -> int:
+        """After a reconnect, Celery would take the pool's current size, and no further task would make it grow."""
+        scaler = getattr(self.controller, "autoscaler", None)
+        return int(scaler.max_concurrency * self.prefetch_multiplier if scaler else self._base.max_prefetch_count)
+
+    def _schedule_bucket_request(self, bucket: Any) -> None:  # See `patches.RATE_LIMIT`.
+        self._base._schedule_bucket_request(bucket)
+        self.adjust_prefetch()
+
+    def adjust_prefetch(self) -> None:
+        """Free the slots of the tasks that only wait in this worker, up to Celery's default prefetch."""
+        if self.prefetch_multiplier != 1:
+            return
+        limited = sum(len(bucket.contents) for bucket in self.task_buckets.values() if bucket)
+        wanted = min(limited + len(self._unknown_tasks.held), (CELERY_MULTIPLIER - 1) * self.max_prefetch_count)
+        before, missing = self.qos.value, wanted - self._added_prefetch
+        change = self.qos.increment_eventually if missing > 0 else self.qos.decrement_eventually
+        self._added_prefetch += change(abs(missing)) - before
+
+    # --- messages that cannot run ---
+    def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
+        if not self._unknown_tasks.postpone(message, error := describe_error(f"NotRegistered: {exc}")):
+            self.set_error_text(message, error)
+            self._base.on_unknown_task(body, message, exc)
+
+    def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
+        self.set_error_text(message, describe_error(exc))
+        self._base.on_invalid_task(body, message, exc)
+
+    def on_decode_error(self, message: Any, exc: Exception) -> None:
+        self.set_error_text(message, describe_error(exc))
+        self._base.on_decode_error(_Undecodable(message), exc)
+
+    # --- shutdown ---
+    def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], None]:
+        handle = self._base.create_task_handler(*values, **options)
+
+        def handle_unless_stopping(message: Any) -> None:
+            if not self._is_stopping or self.link is None:
+                handle(message)
+                return
+            # The pool is closed. The worker's exit requeues the task too, and costs no attempt, but may be far off.
+            can_spare_attempt = not (message.delivery_info.get("redelivered") or self.link.is_last_attempt(message))
+            if state.active_requests and can_spare_attempt:
+                self.acks.submit(message.reject_log_error, log, self.connection_errors, requeue=True)
+
+        return handle_unless_stopping
+
+    def _wait_for_soft_shutdown(self, wait: Callable[[], None]) -> None:
+        if state.active_requests:
+            self.keepalive.begin()
+        wait()
+
+    def stop(self) -> None:
+        """The pool stops next, and waits for its tasks without the loop."""
+        self._is_stopping = True
         try:
-            with self._handling(error):
-                if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
-                    self.reject(requeue=False)
-                return self._base.on_failure(exc_info, *values, **options)
+            self._base.stop()
         finally:
-            if is_last:
-                task.reject_on_worker_lost = requeues
+            self.keepalive.begin()
 
-    @contextmanager
-    def _handling(self, error: BaseException) -> Iterator[None]:
-        """Hold back Celery's ack until it is known whether the task has failed for good."""
-        self._failure = error
-        try:
-            yield
-        finally:
-            name = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
-            if self._is_ack_due and self._failure is not None and ack_setting(self.task, name) == DEAD_LETTER:
-                self.reject(requeue=False)
-            elif self._is_ack_due:
-                self._base.acknowledge()
-            self._failure, self._is_ack_due = None, False
+    def shutdown(self) -> None:
+        self.keepalive.close()
+        self.acks.close()
+        self._base.shutdown()
 
-    def send_event(self, type: str, **fields: Any) -> Any:  # noqa: A002 - Celery's name
-        if type in _HANDLED_EVENTS:  # Celery calls this even if events are off.
-            self._failure = None
-        return self._base.send_event(type, **fields)
 
-    def acknowledge(self) -> None:
-        if self._failure is None:
-            self._base.acknowledge()
-        else:
-            self._is_ack_due = True
+class _Undecodable:
+    """A message for Celery's handler of decode errors, whose ack would delete it."""
 
-    def reject(self, requeue: bool = False) -> None:
-        if self._failure is not None:
-            _explain_reject(self._broker, self.message, _describe_failure(self._failure))
-        self._base.reject(requeue=requeue)
+    def __init__(self, message: Any) -> None:
+        self._message = message
+        self.ack = message.reject
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._message, name)

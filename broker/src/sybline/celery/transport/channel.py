@@ -169,6 +169,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
         def deliver(lease: Lease) -> None:
             message = self._to_kombu_message(lease)
+            message.delivery_info["consumer_tag"] = consumer_tag
             due_in_s, failures = countdowns.seconds_until_due(message.headers), lease.message.failures
             delay_s = countdowns.requeue_delay_s(due_in_s, info, unacked=subscription.unacked, failures=failures)
             if delay_s:
@@ -208,7 +209,8 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         raise error
 
     def _subscribe(self, name: str, prefetch: int, info: QueueInfo) -> Subscription:
-        consumer = self._shared.client.consume(name, prefetch=prefetch)
+        worker = self.connection.client.transport_options.get("client_properties", {}).get("connection_name", "")
+        consumer = self._shared.client.consume(name, prefetch=prefetch, client_name=worker)
         subscription = Subscription(
             name,
             consumer,

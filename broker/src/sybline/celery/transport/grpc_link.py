@@ -1,7 +1,7 @@
 """What `setup` needs from a channel of the transport `sybline://`; see `links.py`."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
@@ -9,12 +9,14 @@ from sybline.client.declarations import JOBS_SINCE
 from sybline.job_support import TOO_OLD, UnsupportedBrokerError
 from sybline.v1 import admin_pb2, queues_pb2
 
+_FREES_KEYS_SINCE: Final = 9  # A state version.
+
 
 class GrpcLink:
     """The link of one connection."""
 
     def __init__(self) -> None:
-        self._is_checked = False
+        self._is_checked = self._can_free_keys = False
 
     def check_broker(self, channel: Any) -> None:
         if self._is_checked:
@@ -41,3 +43,15 @@ class GrpcLink:
     def is_last_attempt(self, message: Any) -> bool:
         lease = message.channel.unacked.get(message.delivery_tag)
         return isinstance(lease, Lease) and 0 < lease.subscription.max_attempts <= lease.message.failures + 1
+
+    def is_redriven(self, message: Any) -> bool:
+        lease = message.channel.unacked.get(message.delivery_tag)
+        return isinstance(lease, Lease) and lease.message._is_redriven
+
+    def free_key(self, channel: Any, queue: str, key: str) -> None:
+        with channel.connection.shared.use_client() as broker:
+            if not self._can_free_keys:
+                settings = call(broker, "ListSettings", admin_pb2.ListSettingsRequest())
+                self._can_free_keys = settings.state_version >= _FREES_KEYS_SINCE
+            if self._can_free_keys:
+                call(broker, "Queues.FreeKey", queues_pb2.FreeKeyRequest(name=queue, unique_key=key, unacked_only=True))

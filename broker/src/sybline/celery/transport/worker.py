@@ -16,12 +16,15 @@ from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Any, Final
 
+import celery
+import kombu
 from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps, signals
 from kombu.exceptions import ContentDisallowed, DecodeError
 
 from sybline.celery.envelope import MALFORMED
 from sybline.celery.events import EventBatching
+from sybline.celery.mixins import with_mixin
 from sybline.celery.transport.channel import SyblineChannel
 from sybline.celery.transport.leases import Lease
 from sybline.util.error_texts import describe_error
@@ -30,6 +33,13 @@ from sybline.util.error_texts import describe_error
 _IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "thread", "gevent", "eventlet")}
 _RESUME_WAIT_S: Final = 0.2  # How long a task that waits for a resume blocks the worker at a time.
 log = logging.getLogger(__name__)
+
+
+def check_versions() -> None:
+    """Raise RuntimeError if Celery or kombu is older than the private names that this transport uses."""
+    if min(celery.VERSION[:2], kombu.VERSION[:2]) < (5, 5):
+        found = f"Celery {celery.__version__} and kombu {kombu.__version__}"
+        raise RuntimeError(f"sybline:// needs Celery and kombu 5.5 or later, not {found}; upgrade them, or use amqp://")
 
 
 def patch_workers_on_init() -> None:
@@ -44,7 +54,8 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
         if connection.transport.driver_type == "sybline":
             Mingle.compatible_transports.add("sybline")
             Gossip.compatible_transports.add("sybline")
-            sender.app.steps["consumer"] |= {SyblineStep, EventBatching}
+            sender.app.steps["consumer"].add(SyblineStep)
+            sender.consumer_cls = with_mixin(sender.consumer_cls, EventBatching)
             sender.stats = partial(_mask_failover_urls, sender.stats)
             if connection.transport_options.get("send_exceptions", True):
                 _note_errors_of_tasks()
@@ -104,6 +115,9 @@ def _build_guarded_consumers(get_consumers: Callable[[Any], list[Any]], channel:
 
 def _reject_undecodable(log_and_ack: Callable[[Any, Exception], None], message: Any, error: Exception) -> None:
     """Reject an undecodable message so that it can be dead-lettered, before Celery's handler logs and acks it."""
+    transport = message.channel.connection
+    if transport.client.transport_options.get("send_exceptions", True):
+        transport.link.set_error_text(message, describe_error(error))
     message.channel.basic_reject(message.delivery_tag)
     _handle_or_reject_malformed(lambda _: log_and_ack(message, error), message)
 
@@ -151,7 +165,7 @@ def _note_errors_of_tasks() -> None:
         if (lease := _lease_of(request)) is not None:
             error = exc_info.exception
             error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-            lease.error = describe_error(error) if isinstance(error, BaseException) else ""
+            lease.error = describe_error(error, exc_info.tb) if isinstance(error, BaseException) else ""
         return on_failure(request, exc_info, *args, **options)
 
     Request.on_failure = note_and_fail

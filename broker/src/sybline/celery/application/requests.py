@@ -1,0 +1,125 @@
+"""Extends the `Request` class of each task, so that a failed task is a dead letter with its error."""
+
+import traceback
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any, Final
+
+from billiard.einfo import ExceptionWithTraceback
+from billiard.pool import MaybeEncodingError
+from celery import signals
+from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.utils.serialization import UnpickleableExceptionWrapper
+
+from sybline.celery import patches
+from sybline.celery.application import result_keys
+from sybline.celery.application.defaults import deletes_failures
+from sybline.celery.envelope import ETA_HEADER
+from sybline.util.error_texts import describe_error
+
+_LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
+_NEVER_EXPECTED: Final = (*_LOST, TimeLimitExceeded, MemoryError, MaybeEncodingError, Reject)  # Whatever `throws` has.
+
+
+class JobRequest:
+    """A mixin for a task's `Request` class, which rejects the message where Celery would ack a failure."""
+
+    job_consumer: Any  # The worker's `JobConsumer`.
+    _error_text = ""  # Set while Celery handles a failure.
+    _is_ack_due = False
+    id: str
+    task: Any
+    message: Any
+    expires: Any
+    acknowledged: bool
+    request_dict: dict[str, Any]
+
+    def __init__(self, *values: Any, **options: Any) -> None:
+        super().__init__(*values, **options)
+        if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
+            self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
+        self._job_queue = self.job_consumer.job_queue_of(self.message)
+        if self._job_queue and self.task.acks_late:
+            result_keys.note_key(self, self._job_queue)
+
+    @property
+    def _base(self) -> Any:
+        return super()
+
+    def revoked(self) -> Any:
+        link = self.job_consumer.link
+        if self.expires and link is not None and link.is_redriven(self.message) and self._base.maybe_expire():
+            with self._holding_ack(f"TaskRevokedError: the redriven task expired at {self.expires.isoformat()}"):
+                return self._base.revoked()
+        return self._base.revoked()
+
+    def on_timeout(self, soft: bool, timeout: float) -> Any:
+        if soft or deletes_failures(self.task, "acks_on_timeout"):
+            return self._base.on_timeout(soft, timeout)
+        with self._holding_ack(describe_error(TimeLimitExceeded(timeout))):
+            return self._base.on_timeout(soft, timeout)
+
+    def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
+        error = exc_info.exception
+        error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        if isinstance(error, (Ignore, Retry, Terminated, *self.task.throws)) and not isinstance(error, _NEVER_EXPECTED):
+            return self._base.on_failure(exc_info, *values, **options)
+        setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
+        with self._holding_ack(_describe_failure(error, exc_info.tb)):
+            if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
+                self.reject(requeue=False)
+            if isinstance(error, _LOST):
+                has_failed = self._on_process_lost(exc_info, *values, **options)
+            else:
+                self._base.on_failure(exc_info, *values, **options)
+                has_failed = True
+            if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
+                self._base.acknowledge()
+        return None
+
+    def _on_process_lost(self, *values: Any, **options: Any) -> bool:
+        """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""
+        link, failed = self.job_consumer.link, set[str]()
+
+        def on_task_failure(task_id: str, **_: Any) -> None:
+            failed.add(task_id)
+
+        with ExitStack() as stack:
+            # A temporary queue has no attempt limit, so a requeue could repeat forever.
+            if link is not None and (not self._job_queue or link.is_last_attempt(self.message)):
+                # Celery then stores the failure, and calls the error callbacks.
+                stack.enter_context(patches.REJECT_ON_WORKER_LOST.applied(self.task, False))
+            signals.task_failure.connect(on_task_failure, weak=False)
+            stack.callback(signals.task_failure.disconnect, on_task_failure)
+            self._base.on_failure(*values, **options)
+        return self.id in failed
+
+    @contextmanager
+    def _holding_ack(self, error_text: str) -> Iterator[None]:
+        """Hold back Celery's ack, and reject the message in its place at the end, unless the block has acked it."""
+        self._error_text = error_text
+        try:
+            yield
+        finally:
+            if self._is_ack_due:
+                self.reject(requeue=False)
+            self._error_text, self._is_ack_due = "", False
+
+    def acknowledge(self) -> None:
+        if self._error_text:
+            self._is_ack_due = True
+        else:
+            self._base.acknowledge()
+
+    def reject(self, requeue: bool = False) -> None:
+        if self._error_text and not self.acknowledged:
+            self.job_consumer.acks.submit(self.job_consumer.set_error_text, self.message, self._error_text)
+        self._base.reject(requeue=requeue)
+
+
+def _describe_failure(error: BaseException, frames: Any) -> str:
+    if isinstance(error, Reject) and isinstance(error.reason, BaseException):
+        error = error.reason
+        if [frame.f_code.co_name for frame, _ in traceback.walk_tb(frames)][-1:] == ["retry"]:
+            error = RuntimeError(f"the task's retry could not be sent: {error!r}")
+    return describe_error(error.restore() if isinstance(error, UnpickleableExceptionWrapper) else error, frames)
