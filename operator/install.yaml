@@ -142,7 +142,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.9.0
+        title: SyblineCluster 0.8.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2425,7 +2425,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.9.0
+        title: SyblineBackup 0.8.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2601,7 +2601,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.9.0
+        title: SyblineQueue 0.8.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -2854,6 +2854,12 @@ spec:
                   turns that on.
                 type: string
                 enum: [always, never, auto]
+              jobHistory:
+                description: Keeps a record of each finished run for this long, such as 7d; at most 366d. Turning it off deletes
+                  them.
+                type: string
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean
@@ -3152,7 +3158,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.9.0
+        title: SyblineUser 0.8.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3465,7 +3471,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.9.0
+        title: SyblineVhost 0.8.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3687,7 +3693,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.9.0
+        title: SyblineExchange 0.8.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3903,7 +3909,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.9.0
+        title: SyblineBinding 0.8.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4106,7 +4112,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.9.0
+        title: SyblinePolicy 0.8.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

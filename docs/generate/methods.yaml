@@ -23,6 +23,7 @@ Queues:
   CancelByKey: "see [changing a job](../delayed-messages.md#changing-a-waiting-job)"
   FreeKey: "`queues free-key orders booking-7`"
   ListJobFigures: "`queues jobs`"
+  FindJobRuns: "`queues history`"
   ListSchedules: "`schedules list`"
   ConfigureSchedule: "see [periodic jobs](../periodic-jobs.md#listing-and-pausing)"
   ForgetSchedule: "`schedules forget orders nightly`"

@@ -60,6 +60,7 @@ def with_later_options(rng: Random, features: QueueFeatures, focus: str) -> Queu
     empties_key = features.keeps_routing_keys and rng.random() < 0.2
     features = replace(features, empty_dead_letter_routing_key=empties_key, consumer_timeout_ms=rng.choice((0, 3_000)))
     features = replace(features, job_figures=rng.choice(("", "always")))  # It must change nothing.
+    features = replace(features, job_history_ms=60_000 * bool(features.job_figures))  # Likewise.
     if focus == FLOW:
         features = replace(features, single_active_consumer=False, exclusive=False, auto_delete=False, expires_ms=0)
         features = replace(features, message_ttl_ms=0)

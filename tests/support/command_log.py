@@ -61,10 +61,12 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     EnqueueMigrated,
     EnqueuePart,
+    EnqueueRun,
     Expressions,
     FreeKey,
     FreeLeasedKey,
     FreeUniqueKeys,
+    HistoryGap,
     KeepExchange,
     LeaseMessages,
     Nack,
@@ -79,6 +81,7 @@ from sybline.state_machine.commands import (
     PutPolicy,
     PutVhost,
     RaiseVersion,
+    RecordJobRuns,
     Redrive,
     Reject,
     RejectWithError,
@@ -449,6 +452,15 @@ class CommandLog:
         )
         return rng.choices(commands, (5, 2, 1, 1, 1))[0]
 
+    def _use_job_history(self, caller: Caller, queue: str) -> AnyCommand:
+        rng, history = self._rng, self._machine.job_history(queue)
+        if history is None or rng.random() < 0.2:
+            return SetJobDefaults(caller, queue, enabled=True, history_ms=rng.choice((0, 1_000, 60_000, 60_000)))
+        number, process = history.number, rng.randrange(3)
+        gap = HistoryGap(rng.choice(("unflushed", "alarm")), 1, process, 0, rng.randrange(10))
+        fields = {"streams": (number,), "process": process, "flushed": (number,), "gaps": ((number, gap),)}
+        return RecordJobRuns(Caller("", b""), ("",), (EnqueueRun(0, 1, 5),), memoryview(b"batch"), **fields)
+
     def _use_delivery_features(self) -> AnyCommand:
         if self._machine.version < SetClock.since:
             return Tick()
@@ -458,6 +470,8 @@ class CommandLog:
             features = random_features(rng, TARGETS)
             has_dlq = not features.routes_dead_letters and rng.random() < 0.7
             return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, features)
+        if self._machine.version >= RecordJobRuns.since and rng.random() < 0.2:
+            return self._use_job_history(caller, queue)
         if self._machine.version >= SetJobDefaults.since and rng.random() < 0.1:
             defaults = SetJobDefaults(caller, queue, enabled=rng.random() < 0.7)
             return AddDeadLetterQueue(caller, queue) if rng.random() < 0.2 else defaults

@@ -47,6 +47,7 @@ OPTION_ROWS = {
     "group_rate_period_ms": {"group_rate_period_ms": "2s", "group_rate_limit": 1000},
     "group_rate_burst": {"group_rate_burst": 50, "group_rate_limit": 10},
     "job_figures": {"job_figures": "always"},
+    "job_history_ms": {"job_history_ms": "7d"},
 }
 _SINGLE_ROWS = OPTION_ROWS | {
     "plain": {},

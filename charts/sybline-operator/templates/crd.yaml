@@ -71,7 +71,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.9.0
+        title: SyblineCluster 0.8.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2353,7 +2353,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.9.0
+        title: SyblineBackup 0.8.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2528,7 +2528,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.9.0
+        title: SyblineQueue 0.8.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -2781,6 +2781,12 @@ spec:
                   turns that on.
                 type: string
                 enum: [always, never, auto]
+              jobHistory:
+                description: Keeps a record of each finished run for this long, such as 7d; at most 366d. Turning it off deletes
+                  them.
+                type: string
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean
@@ -3078,7 +3084,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.9.0
+        title: SyblineUser 0.8.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3390,7 +3396,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.9.0
+        title: SyblineVhost 0.8.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3611,7 +3617,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.9.0
+        title: SyblineExchange 0.8.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3826,7 +3832,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.9.0
+        title: SyblineBinding 0.8.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4028,7 +4034,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.9.0
+        title: SyblinePolicy 0.8.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

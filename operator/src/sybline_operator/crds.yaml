@@ -66,7 +66,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.9.0
+        title: SyblineCluster 0.8.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2344,7 +2344,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.9.0
+        title: SyblineBackup 0.8.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2515,7 +2515,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.9.0
+        title: SyblineQueue 0.8.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -2768,6 +2768,12 @@ spec:
                   turns that on.
                 type: string
                 enum: [always, never, auto]
+              jobHistory:
+                description: Keeps a record of each finished run for this long, such as 7d; at most 366d. Turning it off deletes
+                  them.
+                type: string
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean
@@ -3061,7 +3067,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.9.0
+        title: SyblineUser 0.8.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3369,7 +3375,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.9.0
+        title: SyblineVhost 0.8.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3586,7 +3592,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.9.0
+        title: SyblineExchange 0.8.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3797,7 +3803,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.9.0
+        title: SyblineBinding 0.8.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -3995,7 +4001,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.9.0
+        title: SyblinePolicy 0.8.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

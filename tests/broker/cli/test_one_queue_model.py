@@ -63,6 +63,7 @@ POLICY: dict[str, Any] = {
     "group_rate_period_ms": 3_600_000,
     "group_rate_burst": 4,
     "job_figures": "always",
+    "job_history_ms": 3_600_000,
 }
 POLICY_FLAGS = (
     "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "

@@ -48,6 +48,16 @@ def job_defaults_are_turned_on_and_off(log):
 
 
 @case
+def job_history_gets_a_gap_and_another_retention(log):
+    log.queue("q")
+    log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))
+    gap = log.machine.job_history("q").number, c.HistoryGap("alarm", 0, 0, 1, 2)
+    log.do(c.RecordJobRuns(log.root, (), (), memoryview(b""), gaps=(gap,)))
+    for history_ms in (9_000, 0):
+        log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=history_ms))
+
+
+@case
 def new_queue_adopts_the_dead_letter_queue_of_a_deleted_one(log):
     log.queue("q", dlq=True)
     log.publish("q")

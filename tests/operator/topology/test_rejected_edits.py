@@ -54,6 +54,7 @@ VALID: dict[str, Json] = {
         "groupRatePeriod": "1m",
         "groupRateBurst": 2,
         "jobFigures": "always",
+        "jobHistory": "7d",
         "uniqueFor": "1m",
         "ratePeriod": "1m",
         "type": "classic",

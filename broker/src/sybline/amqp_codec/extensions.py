@@ -11,6 +11,8 @@ DUPLICATE_TEXT: Final = "DUPLICATE"  # The reply text of that return.
 # These two are newer than the capability. A member of 0.8.0 ignores the argument, and sends no such header.
 FREE_KEY_ARGUMENT: Final = "x-sybline-free-key"  # Of a passive queue.declare: the unique key of a finished job.
 REDRIVEN_HEADER: Final = "x-sybline-redriven"  # Of a delivery that has come back from the dead letters.
+JOB_HISTORY_CAPABILITY: Final = "sybline.job-history"  # The cluster also has the next argument.
+JOB_HISTORY_ARGUMENT: Final = "x-sybline-job-history"  # With the job defaults: their `job_history_ms`.
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

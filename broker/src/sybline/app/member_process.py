@@ -238,6 +238,7 @@ class MemberProcess:
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
         amqp = [] if self._amqp is None else [asyncio.create_task(self._drain_amqp())]
         await asyncio.gather(self._http.rest.requests.drain(left_s), self._drain_grpc(left_s, amqp), *amqp)
+        await self._api.services.gate.multiplexer.jobs.stop()
         # Meanwhile it may have won an election, or been chosen by a leader with an alarm. A transfer that has just
         # failed is not tried again, unless a long drain lies between.
         if has_yielded or self._clock.monotonic_s() > ends_s:

@@ -313,6 +313,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             unique_until (str): Drop a publish while a message with its `unique_key` awaits its first `delivery`, or
                 its `ack`.
             job_figures (str): Count outcomes and times by job name: `always`, `never`, or `auto` with job defaults.
+            job_history_ms (int | timedelta | str): Keep a record of each finished run for this long, such as `"7d"`.
             unique_for_ms (int): Drop a publish for this long after a message with its `unique_key` was stored.
             group_rate_limit (int | str): Like `rate_limit`, for each group. Groups are served round-robin.
             group_rate_period_ms (int): Like `rate_period_ms`, for each group.

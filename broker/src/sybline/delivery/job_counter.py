@@ -1,19 +1,21 @@
 """Counts the jobs that this member delivers from queues with `job_figures`, outside the log (ADR-0056).
 
-A delivery starts a run. Its ack, nack or reject ends the run.
+A delivery starts a run. Its ack, nack or reject ends the run, which a job history then gets a record of.
 """
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.job_recorder import JobRecorder
+from sybline.delivery.job_records import Copy, RetryRecord, RunOutcome, RunRecord
 from sybline.delivery.rows import Row, Rows
 from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
@@ -33,8 +35,6 @@ from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import (
     ACKED,
-    BOUNDS_MS,
-    BUCKETS,
     FAILED,
     REPUBLISHED,
     REQUEUED,
@@ -42,15 +42,34 @@ from sybline.telemetry.job_counts import (
     UNKNOWN,
     WAIT,
     JobCounts,
+    observe,
 )
 from sybline.telemetry.job_metrics import OTHERS, CountedJob
 from sybline.util.text import escape_controls
 
-_RUNS_MAX: Final = 20_000  # Each takes about 200 bytes. The outcomes of further runs are unknown.
+_RUNS_MAX: Final = 20_000  # Each takes about 200 bytes, or 700 with a record. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
-# The totals of its name, its monotonic start, what an ack and a nack count as, and the number of its delivery.
-_Run: TypeAlias = tuple[list[int], float, int, int, int]
 _Holder: TypeAlias = tuple[QueueKey, bytes]
+_OUTCOMES: Final[dict[int, RunOutcome]] = {ACKED: "done", REQUEUED: "retried", FAILED: "failed", UNKNOWN: "unknown"}
+# The errors of runs whose workers have reported none.
+_LEASE_ENDED: Final = "The lease ended without an ack through the member that had delivered the job"
+_WORKER_LOST: Final = "The connection to the worker was lost"
+_WORKER_LEFT: Final = "The worker stopped consuming without an ack"
+_EXPIRED: Final = "The job was delivered after its expiry"
+_TOO_MANY: Final = "The member had too many running jobs to follow this one"
+_STOPPED: Final = "The member that had delivered the job was stopped"
+
+
+class _Run(Struct, gc=False):
+    """A delivery that has not ended."""
+
+    totals: list[int]  # Of its name.
+    began_s: float
+    acked: int  # What an ack and a nack count as.
+    nacked: int
+    acquired_count: int
+    history: int
+    record: RunRecord | None = None
 
 
 class JobReader(Protocol):
@@ -62,8 +81,11 @@ class JobReader(Protocol):
     def may_have_retries(self, command: Enqueue) -> bool:
         """Return False if a quick search shows that a publish has no retry."""
 
-    def read_retry(self, body: memoryview, headers: bytes) -> str | None:
-        """Return a job's name if the message is a framework's retry."""
+    def read_identity(self, body: memoryview, headers: bytes) -> tuple[str, Copy]:
+        """Return a job's id, and which of its messages this is."""
+
+    def read_retry(self, body: memoryview, headers: bytes, at_ms: int) -> tuple[str, RetryRecord] | None:
+        """Return a job's name and a record if the message is a framework's retry."""
 
 
 class QueueJobs:
@@ -92,6 +114,9 @@ class JobCounter:
         self._runs = self._rows = 0
         self._is_crowded = False  # A name got no row of its own since the last `tidy`.
         self.overflowed_s: float | None = None  # When a job was last not counted at all.
+        self._uncounted = JobCounts()  # For the queues that have only a history.
+        self.recorder = JobRecorder(log, machine, self._list_busy_histories)
+        self.name_worker: Callable[[QueueKey, bytes], str] = lambda _queue, _holder: ""  # The services set it.
 
     def list_jobs(self) -> Iterator[CountedJob]:
         return ((key, name, counts) for key, queue in self.queues.items() for name, counts in queue.names.items())
@@ -102,8 +127,11 @@ class JobCounter:
         machine = self._machine()
         if (counted := machine.counted_queue(queue)) is None:
             return
-        number, attempts, has_moves = counted
-        jobs, runs = self._open_queue(queue, number), self.running.setdefault((queue, holder), {})
+        jobs = self._open_queue(queue, counted.number) if counted.has_figures else None
+        runs, worker = (
+            self.running.setdefault((queue, holder), {}),
+            self._expect_records(queue, holder, counted.history),
+        )
         to_wall = machine.log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
         now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
         published_ms, ready_ms = -1, 0
@@ -112,8 +140,8 @@ class JobCounter:
             if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
                 continue
             name, eta_ms, expires_ms = read_start(row.bodies, row.headers)
-            totals = (jobs.names.get(name) or self._add_name(jobs, name)).totals
-            if has_moves:
+            totals = (self._uncounted if jobs is None else jobs.names.get(name) or self._add_name(jobs, name)).totals
+            if counted.has_moves:
                 ready_ms = to_wall(self._ready_ms(queue, row))
             elif row.published_ms != published_ms:
                 ready_ms = to_wall(published_ms := row.published_ms)
@@ -121,21 +149,24 @@ class JobCounter:
             if eta_ms > ready_ms:  # Until then, the job neither waits nor runs.
                 wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
             if delivery.acquired_count == 1:
-                _observe(totals, WAIT, wait_ms)
+                observe(totals, WAIT, wait_ms)
+            acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
+            nacked = FAILED if 0 < counted.attempts <= delivery.failures + 1 else REQUEUED
+            run = _Run(totals, began_s, acked, nacked, delivery.acquired_count, counted.history)
+            if counted.history:
+                run.record = self._begin_record(row, name, worker, now_ms - wait_ms, max(now_ms, eta_ms))
             if self._runs + len(runs) < _RUNS_MAX:  # A consumer takes at most half of the room that others leave.
                 self._runs += 1
-                acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
-                nacked = FAILED if 0 < attempts <= delivery.failures + 1 else REQUEUED
-                runs[position] = totals, began_s, acked, nacked, delivery.acquired_count
+                runs[position] = run
             else:
-                totals[UNKNOWN] += 1
+                self._end(run, UNKNOWN, _TOO_MANY)
 
     def _end_earlier_run(self, runs: dict[int, _Run], position: int, acquired_count: int) -> bool:
         """End the run of an expired lease. Return False if the same delivery is merely sent again."""
-        if runs[position][-1] == acquired_count:
+        if runs[position].acquired_count == acquired_count:
             return False
         self._runs -= 1
-        runs.pop(position)[0][UNKNOWN] += 1
+        self._end(runs.pop(position), UNKNOWN, _LEASE_ENDED)
         return True
 
     def _ready_ms(self, queue: QueueKey, row: Row) -> int:
@@ -179,22 +210,60 @@ class JobCounter:
             if (run := runs.pop(position, None)) is not None:
                 self._runs -= 1
                 if has_run:
-                    totals, began_s, acked, nacked, _ = run
-                    totals[acked if is_ack else FAILED if is_reject else nacked] += 1
-                    _observe(totals, RUN, int((now_s - began_s) * 1000))
+                    if is_ack:
+                        self._end(run, run.acked, "" if run.acked == ACKED else _EXPIRED)
+                    else:
+                        self._end(run, FAILED if is_reject else run.nacked, getattr(command, "error", ""))
+                    observe(run.totals, RUN, int((now_s - run.began_s) * 1000))
+
+    def _end(self, run: _Run, outcome: int, error: str) -> None:
+        run.totals[outcome] += 1
+        if run.history:
+            self._record(run, outcome, error)
 
     def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
         """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
         runs = self.running.pop((queue, holder), {})
         self._runs -= len(runs)
-        if is_broken:
-            for totals, _, _, nacked, _ in runs.values():
-                totals[nacked] += 1
+        for run in runs.values():
+            if is_broken:
+                self._end(run, run.nacked, _WORKER_LOST)
+            else:
+                self._record(run, UNKNOWN, _WORKER_LEFT)
 
     def on_resume(self, queue: QueueKey, former: bytes, holder: bytes) -> None:
         """Let the runs of a consumer's earlier session continue."""
         if (runs := self.running.pop((queue, former), None)) is not None:
             self.running.setdefault((queue, holder), {}).update(runs)
+
+    # --- the job history ---
+    def _expect_records(self, queue: QueueKey, holder: bytes, history: int) -> str:
+        """Prepare for the records of a delivery, if the queue has a history, and return the worker's name for them."""
+        if not history:
+            return ""
+        self.recorder.expect(history)
+        return self.name_worker(queue, holder)
+
+    def _begin_record(self, row: Row, name: str, worker: str, due_ms: int, started_ms: int) -> RunRecord:
+        job_id, copy = self._reader.read_identity(row.bodies, row.headers)
+        due_ms = due_ms if row.delivery.acquired_count == 1 else 0
+        return RunRecord(name, job_id, row.routing.group, worker, copy, row.delivery.failures, due_ms, started_ms)
+
+    def _record(self, run: _Run, outcome: int, error: str) -> None:
+        if (record := run.record) is not None:
+            record.outcome, record.error, record.ended_ms = _OUTCOMES[outcome], error, self.recorder.now_ms()
+            record.started_ms = min(record.started_ms, record.ended_ms)  # It may end before its eta.
+            self.recorder.add(run.history, record)
+
+    def _list_busy_histories(self) -> set[int]:
+        return {run.history for runs in self.running.values() for run in runs.values()} - {0}
+
+    async def stop(self) -> None:
+        """Record the runs that outlast this member, and append all records."""
+        while self.running:
+            for run in self.running.popitem()[1].values():
+                self._record(run, UNKNOWN, _STOPPED)
+        await self.recorder.stop()
 
     # --- the retries of frameworks ---
     def watch_publish(self, command: Enqueue, on_outcome: OnOutcome) -> OnOutcome:
@@ -210,31 +279,36 @@ class JobCounter:
             rejected = {each.key_number for each in keys if each.refused.reason is not Reason.DUPLICATE}
             vhost = self._machine().vhost(command.caller.vhost)
             destinations = vhost.destinations(command)
-            for number, names in self._read_retries(command).items():
+            for number, retries in self._read_retries(command).items():
                 exchange, routing_key, headers = destinations.of(number)
                 for queue in () if number in rejected else vhost.queues_of(routing_key, exchange, headers) or ():
-                    self._add_retries(queue, names)
+                    self._add_retries(queue, retries)
         on_outcome(outcome)
 
-    def _read_retries(self, command: Enqueue) -> dict[int, list[str]]:
-        """Return the job name of each retry in a publish, by key number."""
+    def _read_retries(self, command: Enqueue) -> dict[int, list[tuple[str, RetryRecord]]]:
+        """Return the job name and the record of each retry in a publish, by key number."""
         rows = HeaderRows(command.headers if isinstance(command, EnqueueFrame) else NO_HEADERS)
         bodies, first, start = memoryview(command.bodies), 0, 0
-        names: dict[int, list[str]] = {}
+        retries: dict[int, list[tuple[str, RetryRecord]]] = {}
+        now_ms = self.recorder.now_ms()
         for run in uniform_size_runs(command):
             for count, headers in rows.header_runs(first, run.count):
                 for _ in range(count):
-                    if (name := self._reader.read_retry(bodies[start : start + run.size_bytes], headers)) is not None:
-                        names.setdefault(run.key_number, []).append(name)
+                    if retry := self._reader.read_retry(bodies[start : start + run.size_bytes], headers, now_ms):
+                        retries.setdefault(run.key_number, []).append(retry)
                     start += run.size_bytes
             first += run.count
-        return names
+        return retries
 
-    def _add_retries(self, queue: QueueKey, names: Iterable[str]) -> None:
-        if (counted := self._machine().counted_queue(queue)) is not None:
-            jobs = self._open_queue(queue, counted[0])
-            for name in names:
+    def _add_retries(self, queue: QueueKey, retries: Iterable[tuple[str, RetryRecord]]) -> None:
+        if (counted := self._machine().counted_queue(queue)) is None:
+            return
+        for name, record in retries:
+            if counted.has_figures:
+                jobs = self._open_queue(queue, counted.number)
                 (jobs.names.get(name) or self._add_name(jobs, name)).totals[REPUBLISHED] += 1
+            if counted.history and record.job_id:
+                self.recorder.add(counted.history, record)
 
     # --- periodic work ---
     def tidy(self) -> None:
@@ -243,11 +317,11 @@ class JobCounter:
         for (queue, holder), runs in list(self.running.items()):
             if len(runs) > machine.count_leased(queue, holder):
                 for position in runs.keys() - machine.leased_positions(queue, holder):
-                    runs.pop(position)[0][UNKNOWN] += 1
+                    self._end(runs.pop(position), UNKNOWN, _LEASE_ENDED)
             if not runs:
                 del self.running[queue, holder]
         for queue, jobs in list(self.queues.items()):
-            if (counted := machine.counted_queue(queue)) is None or counted[0] != jobs.number:
+            if not machine.has_job_figures(queue) or machine.queue_number(queue) != jobs.number:
                 del self.queues[queue]
         if self._is_crowded:
             self._forget_idle_names()
@@ -257,7 +331,7 @@ class JobCounter:
     def _forget_idle_names(self) -> None:
         """Only a lack of room ends a series, because Prometheus misses the first increase of a new one."""
         self._is_crowded = False
-        busy = {id(run[0]) for runs in self.running.values() for run in runs.values()}
+        busy = {id(run.totals) for runs in self.running.values() for run in runs.values()}
         for jobs in self.queues.values():
             jobs.names = {
                 name: each for name, each in jobs.names.items() if not each.is_idle or id(each.totals) in busy
@@ -270,13 +344,6 @@ def _split_rows(rows: Rows) -> Iterator[Row]:
         for at in range(row.count):
             bodies = row.bodies[at * row.size : (at + 1) * row.size]
             yield structs.replace(row, position=row.position + at, count=1, bodies=bodies)
-
-
-def _observe(totals: list[int], histogram: int, duration_ms: int) -> None:
-    at = histogram + bisect_left(BOUNDS_MS, duration_ms)
-    totals[at] += 1
-    if duration_ms > 0:  # A job may run before its eta, and a member's estimate of log time may be behind.
-        totals[at + BUCKETS] += duration_ms
 
 
 def _list_candidates(ranges: Sequence[PositionRange], runs: dict[int, _Run]) -> Iterable[int]:

@@ -365,6 +365,16 @@ class QueueOptions:
             description="count outcomes, wait and run time for each job name; auto does so with the job defaults",
         )
     )
+    job_history_ms: int | None = _option(
+        Duration(
+            since=9,
+            minimum=limits.RETENTION_MS_MIN,
+            maximum=limits.JOB_HISTORY_MS_MAX,
+            zero="no history",
+            label="Job history",
+            description="keep a record of each finished run for this long; turning it off deletes the records",
+        )
+    )
 
     def __repr__(self) -> str:
         return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
@@ -565,6 +575,7 @@ class QueueKeywords(TypedDict, total=False):
     group_rate_period_ms: int | timedelta | str | None
     group_rate_burst: int | None
     job_figures: JobFiguresMode | None
+    job_history_ms: int | timedelta | str | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(

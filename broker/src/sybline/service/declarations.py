@@ -205,16 +205,30 @@ class QueueDeclarations:
         if isinstance(reply := await self._propose(AddDeadLetterQueue(self._caller, name)), Rejected):
             raise rejection_error(reply)
 
-    async def set_job_defaults(self, name: str, *, enabled: bool) -> AnyReply:
+    async def set_job_defaults(self, name: str, *, enabled: bool, history_ms: int | None = None) -> AnyReply:
         """Turn the job defaults of a queue on or off (Q-10). The reply may be a rejection.
 
         Workers ask for them at each start, so that needs no permission and no log entry once a queue has them.
+
+        Raises:
+            InvalidOption: `history_ms`, their value for `job_history_ms`, is out of range.
         """
         check_queue_name(name, field="name", dead_letter=enabled)
         queue = self._find_queue(name)
-        if enabled and queue and queue.has_job_defaults and (queue.dead_letters or queue.options.routes_dead_letters):
+        QueueOptions(job_history_ms=history_ms).check()
+        is_overridden = queue and history_ms and queue.declared.own.features.job_history_ms
+        is_too_early = self._machine().version < versions.JOB_HISTORY  # The other defaults must still apply.
+        if is_too_early or is_overridden or (queue and queue.default_history_ms == history_ms):
+            history_ms = None
+        is_as_wanted = enabled and history_ms is None
+        if (
+            is_as_wanted
+            and queue
+            and queue.has_job_defaults
+            and (queue.dead_letters or queue.options.routes_dead_letters)
+        ):
             return Done(changed=False)
-        return await self._propose(SetJobDefaults(self._caller, name, enabled))
+        return await self._propose(SetJobDefaults(self._caller, name, enabled, history_ms))
 
     def _build_merged_change(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
         """Return a command that sets all of the queue's options. It is rejected if they change concurrently."""

@@ -27,6 +27,7 @@ class MemberServices:
         scanned = _build_body_reader(api_context, budget.body_cache_bytes // 2, budget.entry_map_bytes // 8)
         self.scanner = Scanner(api_context, scanned, self.streams)
         self.directory = ConsumerDirectory(api_context)
+        self.gate.multiplexer.jobs.name_worker = self.directory.client_name
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
         self.job_figures = JobFigures(api_context, self.gate.multiplexer.jobs, self.activity)
         self.long_calls = LongLivedCalls(api_context.machine, api_context.room)

@@ -206,7 +206,10 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
         assert queue.dead_letters.source is queue
         assert queue.config.dead_letter
     assert state.numbers[queue.number] is queue
-    assert queue.keys or queue.dead_letter_of or queue.delays_for, "an ordinary queue has a binding (R-4)"
+    assert (state.job_history_of(queue) is not None) == bool(queue.options.job_history_ms)
+    assert queue.keys or queue.dead_letter_of or queue.delays_for or queue.coverage, (
+        "an ordinary queue has a binding (R-4)"
+    )
     assert not queue.delays_for or queue.total == queue.scheduled + queue.parked.messages, "it only holds (R-14)"
     if state.version < versions.WAIT_LISTS:
         assert queue.number in state.unparking or not dead_letters.needs_polling(state, queue), "parked ones move (D-4)"
@@ -260,7 +263,8 @@ def _check_accounts(state: State) -> None:
 
 
 def _check_derived_state(state: State) -> None:
-    assert len(state.numbers) == len(state.queues) == sum(len(each.queues) for each in state.vhosts.values())
+    named = [queue for each in state.vhosts.values() for queue in each.queues.values()]
+    assert len(state.numbers) == len(state.queues) == sum(1 + bool(each.options.job_history_ms) for each in named)
     assert state.holdings == sum(len(queue.holdings) for queue in state.queues.values())
     assert state.holdings == sum(map(len, state.holders.values()))
     assert not state.overflowed

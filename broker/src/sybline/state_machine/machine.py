@@ -39,6 +39,7 @@ from sybline.state_machine.reads.subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import job_history
 from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
 from sybline.state_machine.timing import expiry, suspension
@@ -75,6 +76,7 @@ _TRAFFIC = frozenset(
         commands.ConsumerBatch,
         commands.Ack,
         commands.LeaseMessages,
+        commands.RecordJobRuns,
     )
 )
 
@@ -171,6 +173,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ResetReader: streams.decide_reset_reader,
     commands.DeleteReader: streams.decide_delete_reader,
     commands.Replay: streams.decide_replay,
+    commands.RecordJobRuns: job_history.decide_record_job_runs,
     commands.SetLowDiskCaps: streams.decide_set_low_disk_caps,
     commands.TrimStream: streams.decide_trim_stream,
     commands.EndGracePeriods: streams.decide_end_grace_periods,
@@ -279,7 +282,7 @@ class StateMachine(
 
     def queue_names(self) -> dict[int, tuple[int, str]]:
         """Return the virtual host and the name of every queue, by its number."""
-        return {number: (each.vhost, each.name) for number, each in self._state.numbers.items()}
+        return {number: (each.vhost, each.label) for number, each in self._state.numbers.items()}
 
     def find_messages_in_log_range(self, number: int, bodies: Range) -> MessagesInLog:
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""

@@ -33,7 +33,7 @@ from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.timing.calendar import LogTimeConverter
-from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, split_principal
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, job_history_key, split_principal
 from sybline.state_machine.vhosts.totals import Corrections
 from sybline.state_machine.vhosts.vhost import Vhost
 
@@ -151,7 +151,7 @@ class State:
         self.accounts = Accounts()
         self.sessions = Sessions()
         self.outside = Revocations()
-        self.queues: dict[QueueKey, Queue] = {}  # Those of all virtual hosts.
+        self.queues: dict[QueueKey, Queue] = {}  # Those of all virtual hosts, and their job histories.
         self.next_number = 1  # of the next queue
         self.vhosts: dict[int, Vhost] = {}  # By number, including the deleted ones that still have queues.
         self.next_vhost = DEFAULT_VHOST
@@ -258,6 +258,10 @@ class State:
     def index_queue(self, queue: Queue) -> None:
         """Index a queue by name, key and number, and add its bytes to its virtual host's usage."""
         self._set_queue_rules(queue)
+        if queue.coverage is not None:
+            queue.key = job_history_key(queue.vhost, queue.name)
+            self.queues[queue.key] = self.numbers[queue.number] = self.streams[queue.number] = queue
+            return
         vhost = self.vhosts[queue.vhost]
         vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
         if queue.history is not None:
@@ -268,6 +272,18 @@ class State:
         vhost.schedules += len(queue.schedules or ())
         if queue.errors is not None:
             queue.errors.count_in(self.error_memory)
+
+    def job_history_of(self, queue: Queue) -> Queue | None:
+        """Return the stream with a queue's job history, if it has one."""
+        return None if queue.history is not None else self.queues.get(job_history_key(queue.vhost, queue.name))
+
+    def remove_job_history(self, queue: Queue) -> None:
+        """Delete a queue's job history, if it has one."""
+        if (stream := self.job_history_of(queue)) is not None:
+            stream.clear(keeps_leased=False)
+            self.timers.trims.served.pop(stream.number, None)
+            del self.queues[stream.key], self.numbers[stream.number], self.streams[stream.number]
+            stream.break_reference_cycles()
 
     def add_subscription(self, consumer: bytes, queue: Queue) -> None:
         """Index a subscription of a queue."""
@@ -299,6 +315,7 @@ class State:
 
     def remove_queue(self, queue: Queue) -> None:
         """Remove a queue that has no bindings, lease records or messages left."""
+        self.remove_job_history(queue)
         self.deleted_queues.add(queue.number, queue.read_only_counters)
         if self.version >= versions.LASTING_TOTALS:
             self.corrections.keep_deleted_queue(queue)

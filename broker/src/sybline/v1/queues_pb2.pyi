@@ -275,7 +275,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes", "paused", "rate_limit", "rate_period_ms", "rate_burst", "max_unacked", "group_max_unacked", "consumer_timeout_ms", "unique_until", "unique_for_ms", "group_rate_limit", "group_rate_period_ms", "group_rate_burst", "job_figures")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes", "paused", "rate_limit", "rate_period_ms", "rate_burst", "max_unacked", "group_max_unacked", "consumer_timeout_ms", "unique_until", "unique_for_ms", "group_rate_limit", "group_rate_period_ms", "group_rate_burst", "job_figures", "job_history_ms")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -310,6 +310,7 @@ class QueueOptions(_message.Message):
     GROUP_RATE_PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
     GROUP_RATE_BURST_FIELD_NUMBER: _ClassVar[int]
     JOB_FIGURES_FIELD_NUMBER: _ClassVar[int]
+    JOB_HISTORY_MS_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -344,7 +345,8 @@ class QueueOptions(_message.Message):
     group_rate_period_ms: int
     group_rate_burst: int
     job_figures: str
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., paused: _Optional[bool] = ..., rate_limit: _Optional[int] = ..., rate_period_ms: _Optional[int] = ..., rate_burst: _Optional[int] = ..., max_unacked: _Optional[int] = ..., group_max_unacked: _Optional[int] = ..., consumer_timeout_ms: _Optional[int] = ..., unique_until: _Optional[str] = ..., unique_for_ms: _Optional[int] = ..., group_rate_limit: _Optional[int] = ..., group_rate_period_ms: _Optional[int] = ..., group_rate_burst: _Optional[int] = ..., job_figures: _Optional[str] = ...) -> None: ...
+    job_history_ms: int
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., paused: _Optional[bool] = ..., rate_limit: _Optional[int] = ..., rate_period_ms: _Optional[int] = ..., rate_burst: _Optional[int] = ..., max_unacked: _Optional[int] = ..., group_max_unacked: _Optional[int] = ..., consumer_timeout_ms: _Optional[int] = ..., unique_until: _Optional[str] = ..., unique_for_ms: _Optional[int] = ..., group_rate_limit: _Optional[int] = ..., group_rate_period_ms: _Optional[int] = ..., group_rate_burst: _Optional[int] = ..., job_figures: _Optional[str] = ..., job_history_ms: _Optional[int] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")
@@ -522,16 +524,18 @@ class DefineQueueResponse(_message.Message):
     def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ConfigureQueueRequest(_message.Message):
-    __slots__ = ("name", "options", "dead_letters", "job_defaults")
+    __slots__ = ("name", "options", "dead_letters", "job_defaults", "default_job_history_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     JOB_DEFAULTS_FIELD_NUMBER: _ClassVar[int]
+    DEFAULT_JOB_HISTORY_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     options: QueueOptions
     dead_letters: bool
     job_defaults: bool
-    def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., job_defaults: _Optional[bool] = ...) -> None: ...
+    default_job_history_ms: int
+    def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., job_defaults: _Optional[bool] = ..., default_job_history_ms: _Optional[int] = ...) -> None: ...
 
 class ConfigureQueueResponse(_message.Message):
     __slots__ = ("queue", "warnings")
@@ -1119,6 +1123,78 @@ class JobFiguresGap(_message.Message):
     since_ms: int
     text: str
     def __init__(self, kind: _Optional[str] = ..., member: _Optional[int] = ..., since_ms: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
+
+class FindJobRunsRequest(_message.Message):
+    __slots__ = ("name", "filter", "cursor", "page_size", "loose", "words", "outcomes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    LOOSE_FIELD_NUMBER: _ClassVar[int]
+    WORDS_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    filter: MessageFilter
+    cursor: str
+    page_size: int
+    loose: bool
+    words: _containers.RepeatedScalarFieldContainer[str]
+    outcomes: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., loose: _Optional[bool] = ..., words: _Optional[_Iterable[str]] = ..., outcomes: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class FindJobRunsResponse(_message.Message):
+    __slots__ = ("runs", "progress", "gaps", "enabled", "since_ms")
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    runs: _containers.RepeatedCompositeFieldContainer[JobRun]
+    progress: ScanProgress
+    gaps: _containers.RepeatedCompositeFieldContainer[JobHistoryGap]
+    enabled: bool
+    since_ms: int
+    def __init__(self, runs: _Optional[_Iterable[_Union[JobRun, _Mapping]]] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[JobHistoryGap, _Mapping]]] = ..., enabled: _Optional[bool] = ..., since_ms: _Optional[int] = ...) -> None: ...
+
+class JobRun(_message.Message):
+    __slots__ = ("job", "job_id", "group", "outcome", "error", "frames", "worker", "attempt", "due_at_ms", "started_at_ms", "ended_at_ms")
+    JOB_FIELD_NUMBER: _ClassVar[int]
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    FRAMES_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    DUE_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    STARTED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    job: str
+    job_id: str
+    group: str
+    outcome: str
+    error: str
+    frames: _containers.RepeatedScalarFieldContainer[str]
+    worker: str
+    attempt: int
+    due_at_ms: int
+    started_at_ms: int
+    ended_at_ms: int
+    def __init__(self, job: _Optional[str] = ..., job_id: _Optional[str] = ..., group: _Optional[str] = ..., outcome: _Optional[str] = ..., error: _Optional[str] = ..., frames: _Optional[_Iterable[str]] = ..., worker: _Optional[str] = ..., attempt: _Optional[int] = ..., due_at_ms: _Optional[int] = ..., started_at_ms: _Optional[int] = ..., ended_at_ms: _Optional[int] = ...) -> None: ...
+
+class JobHistoryGap(_message.Message):
+    __slots__ = ("kind", "member", "since_ms", "until_ms", "text")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    member: int
+    since_ms: int
+    until_ms: int
+    text: str
+    def __init__(self, kind: _Optional[str] = ..., member: _Optional[int] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
 
 class ListSchedulesRequest(_message.Message):
     __slots__ = ("name", "page_size", "page_token")

@@ -114,6 +114,10 @@ class QueuesStub:
                 '/sybline.v1.Queues/ListJobFigures',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.FromString)
+        self.FindJobRuns = channel.unary_unary(
+                '/sybline.v1.Queues/FindJobRuns',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.FindJobRunsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.FindJobRunsResponse.FromString)
         self.ListSchedules = channel.unary_unary(
                 '/sybline.v1.Queues/ListSchedules',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListSchedulesRequest.SerializeToString,
@@ -354,6 +358,14 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindJobRuns(self, request, context):
+        """Search the history of a queue with `job_history_ms`, newest first. It is a scan: see ScanProgress. A run appears
+        within 2 s of its end. Needs PeekQueue on the queue. Members before release 0.9.0 respond with UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListSchedules(self, request, context):
         """List the periodic jobs of the queues that the caller may see, by queue and name. Members before release 0.8.0
         respond to this and the next two methods with UNIMPLEMENTED.
@@ -555,6 +567,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.ListJobFigures,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.SerializeToString,
+            ),
+            'FindJobRuns': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindJobRuns,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.FindJobRunsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.FindJobRunsResponse.SerializeToString,
             ),
             'ListSchedules': grpc.unary_unary_rpc_method_handler(
                     servicer.ListSchedules,
@@ -1257,6 +1274,32 @@ class Queues:
             '/sybline.v1.Queues/ListJobFigures',
             sybline_dot_v1_dot_queues__pb2.ListJobFiguresRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.ListJobFiguresResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def FindJobRuns(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/FindJobRuns',
+            sybline_dot_v1_dot_queues__pb2.FindJobRunsRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.FindJobRunsResponse.FromString,
             options,
             channel_credentials,
             insecure,

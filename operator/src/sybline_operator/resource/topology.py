@@ -243,6 +243,10 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
         "Counts outcomes, wait and run time for each job name. With auto, the default, Celery's setup turns that on.",
         None,
     )
+    job_history: DurationText | None = field(
+        "Keeps a record of each finished run for this long, such as 7d; at most 366d. Turning it off deletes them.",
+        None,
+    )
     dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)
     producers: AccessList | None = field(

@@ -22,7 +22,7 @@ FIRST_SEED, SEQUENCES = int(os.environ.get("FLOW_SEED") or 0), int(os.environ.ge
 def test_model_reads_every_queue_option_and_sequences_vary_it() -> None:
     """Job figures are counted outside the log, so the model's rule for them is that they have no effect."""
     rules = "".join(path.read_text() for path in tracked("tests/queue_model/*.py") if path.stem != "sequences")
-    assert BY_NAME.keys() - re.findall(r"\.(\w+)", rules) == {"job_figures"}
+    assert BY_NAME.keys() - re.findall(r"\.(\w+)", rules) == {"job_figures", "job_history_ms"}
     drawn = [with_later_options(rng, random_features(rng, TARGETS), ALL) for rng in map(Random, range(200))]
     drawn += [replace(drawn[0], **random_retention(rng)) for rng in map(Random, range(20))]
     constant = {each.name for each in FEATURE_FIELDS if len({getattr(one, each.name) for one in drawn}) == 1}

@@ -58,7 +58,9 @@ class JobFigureMethods:
         else:
             vhost = await self._gate.read_vhost(call)
         counted = (
-            each for each in ([name] if name else vhost.queue_names()) if machine().counted_queue(vhost.queue_key(each))
+            each
+            for each in ([name] if name else vhost.queue_names())
+            if machine().has_job_figures(vhost.queue_key(each))
         )
         return [each for each in counted if vhost.may(call.caller.user, PerformAction(Action.PEEK_QUEUE, (each,)))]
 

@@ -208,6 +208,8 @@ class QueueAdministration:
         """Change the specified options of a queue, and keep the others (Q-9)."""
         check_queue_name(request.name, field="name")
         requested = read_requested_options(request.options)
+        if request.HasField("default_job_history_ms") and not request.job_defaults:
+            raise invalid("default_job_history_ms", "default_job_history_ms needs job_defaults to be true")
         if request.dead_letters or request.HasField("job_defaults"):
             if requested.specified() or call.staged is not None:
                 raise invalid("options", "dead_letters and job_defaults cannot be used with options, or in a batch")
@@ -229,7 +231,11 @@ class QueueAdministration:
             with translate_option_errors():
                 await self._declarations(call).add_dead_letter_queue(request.name)
         if request.HasField("job_defaults"):
-            reply = await self._declarations(call).set_job_defaults(request.name, enabled=request.job_defaults)
+            history_ms = request.default_job_history_ms if request.HasField("default_job_history_ms") else None
+            with translate_option_errors():
+                reply = await self._declarations(call).set_job_defaults(
+                    request.name, enabled=request.job_defaults, history_ms=history_ms
+                )
             if isinstance(reply, Rejected):
                 raise rejection_error(reply)
         return pb.ConfigureQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()

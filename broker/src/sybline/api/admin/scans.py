@@ -73,7 +73,7 @@ class ScanMethods:
 
     async def find_messages(self, call: Call, request: pb.FindMessagesRequest) -> bytes:
         """Return the next matching messages."""
-        wanted, page_size = _read_search(request), read_page_size(request.page_size)
+        wanted, page_size = read_search(request), read_page_size(request.page_size)
         scan = await self._begin(call, request, request.name, request.cursor)
         if request.newest_first and scan.is_stream:
             raise invalid("newest_first", "a stream is searched from its oldest message; give a start instead")
@@ -202,7 +202,8 @@ class ScanMethods:
         return pb.ListGroupsResponse(groups=groups, total=total).SerializeToString()
 
 
-def _read_search(request: pb.FindMessagesRequest) -> MessageFilter:
+def read_search(request: pb.FindMessagesRequest | pb.FindJobRunsRequest) -> MessageFilter:
+    """Validate the filter and the words of a search."""
     wanted, words = _read_filter(request.filter), request.words
     if len(words) > WORDS_MAX or not all(0 < len(each) <= WORD_CHARACTERS_MAX for each in words):
         raise invalid("words", "a search takes up to {} words of 1 to {} characters", WORDS_MAX, WORD_CHARACTERS_MAX)

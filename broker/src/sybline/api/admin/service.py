@@ -18,6 +18,7 @@ from sybline.api.admin.expiry import ExpiryMethods
 from sybline.api.admin.groups import GroupAdministration
 from sybline.api.admin.identities import IdentityMethods
 from sybline.api.admin.job_figures import JobFigureMethods
+from sybline.api.admin.job_history import JobHistoryMethods
 from sybline.api.admin.lost_messages import LostMessageMethods
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
@@ -65,6 +66,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             GroupAdministration(api_context, gate),
             ScheduleMethods(api_context, gate),
             JobFigureMethods(services),
+            JobHistoryMethods(services),
             messages,
             ScanMethods(services, messages, streams),
             UniqueKeyMethods(services),

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands import job_figures, purging, queue_messages, waiting_jobs
+from sybline.cli.commands import job_figures, job_history, purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
@@ -336,6 +336,9 @@ QUEUES.command(
     argument("name", nargs="?", default="", metavar="QUEUE", help="show only those of this queue"),
     may_watch=True,
 )(job_figures.list_jobs)
+QUEUES.command("history", "show the finished runs of jobs, newest first", _NAME, job_history.add_flags)(
+    job_history.list_runs
+)
 
 
 def _add_count_default(parser: Any) -> None:

@@ -5,7 +5,7 @@ A declaration or binding that changes nothing is not written to the log, and any
 
 from sybline import limits
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import FREE_KEY_ARGUMENT, JOB_DEFAULTS_ARGUMENT
+from sybline.amqp_codec.extensions import FREE_KEY_ARGUMENT, JOB_DEFAULTS_ARGUMENT, JOB_HISTORY_ARGUMENT
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
@@ -134,7 +134,9 @@ class QueueMethods:
         if not method.passive:
             self._check_redeclaration(queue, method)
         elif method.arguments.get(JOB_DEFAULTS_ARGUMENT):
-            reply = await client.queue_declarations().set_job_defaults(name, enabled=True)
+            history_ms = method.arguments.get(JOB_HISTORY_ARGUMENT)
+            with translate_argument_errors(client.describe("queue", name)):
+                reply = await client.queue_declarations().set_job_defaults(name, enabled=True, history_ms=history_ms)
             if isinstance(reply, Rejected):
                 raise client.error(reply)
         if method.passive and FREE_KEY_ARGUMENT in method.arguments:

@@ -14,6 +14,7 @@ from sybline.state_machine.commands.base import *
 from sybline.state_machine.commands.batches import *
 from sybline.state_machine.commands.cluster import *
 from sybline.state_machine.commands.exchanges import *
+from sybline.state_machine.commands.job_history import *
 from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
 from sybline.state_machine.commands.sessions import *
@@ -31,6 +32,7 @@ AnyCommand: TypeAlias = (
     | ClusterCommand
     | VhostCommand
     | StreamCommand
+    | RecordJobRuns
 )
 
 for _command in get_args(AnyCommand):

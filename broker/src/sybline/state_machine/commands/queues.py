@@ -17,6 +17,7 @@ from sybline.state_machine.versions import (
     CHANGED_JOBS,
     GROUP_LIMITS,
     JOB_DEFAULTS,
+    JOB_HISTORY,
     KEYS_FREED_BEFORE_RESULTS,
     SCHEDULES,
 )
@@ -187,7 +188,9 @@ class SetJobDefaults(Command, frozen=True, tag=201):
     caller: Caller
     queue: str
     enabled: bool
+    history_ms: int | None = None  # Their value for `job_history_ms`. None keeps it.
     since = JOB_DEFAULTS
+    fields_since: ClassVar = {"history_ms": JOB_HISTORY}
 
 
 class ChangeQueue(Command, frozen=True, tag=27):

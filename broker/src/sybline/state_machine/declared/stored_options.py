@@ -65,6 +65,7 @@ class QueueFeatures(StoredMap, frozen=True, kw_only=True):
     group_rate_period_ms: int = 0
     group_rate_burst: int = 0
     job_figures: Literal["", "always", "never"] = ""
+    job_history_ms: int = 0
     since = DELIVERY_FEATURES
     fields_since: ClassVar = {each.name: each.since for each in FEATURE_FIELDS}
 

@@ -56,7 +56,8 @@ def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -
     if isinstance(queue := _find_queue(state, command, "job defaults"), Rejected):
         return queue
     lacks_target = command.enabled and not queue.has_dead_letter_target
-    if queue.has_job_defaults == command.enabled and not lacks_target:
+    history_ms = queue.default_history_ms if command.history_ms is None else command.history_ms
+    if (queue.has_job_defaults, queue.default_history_ms) == (command.enabled, history_ms) and not lacks_target:
         return Done(changed=False)
     is_missing = lacks_target and job_defaults.find_dead_letter_queue(state, queue) is None
     if is_missing and (rejected := _check_creation(state, command.caller, queue)) is not None:
@@ -67,6 +68,7 @@ def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -
             _create(state, queue, _BOUNDED)
         queue.mark_dirty()
         queue.has_job_defaults = command.enabled
+        queue.default_history_ms = history_ms if command.enabled else 0
         options.redefine_queue(state, queue, options.upgrade_declaration(state, queue.declared), command.caller)
         return Done()
 

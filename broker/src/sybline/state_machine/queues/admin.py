@@ -41,6 +41,7 @@ from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import job_history
 from sybline.state_machine.vhosts import shares
 
 
@@ -134,6 +135,7 @@ def _create_queue(state: State, command: DeclareQueue, declared: Declared) -> An
     if command.dead_letter:
         _attach_dead_letter_queue(state, queue)
     vhost.routing.bind(command.routing_key, queue)
+    job_history.follow_option(state, queue)
     options.apply_matching_policies(state, queue, is_new=True)
     return Done()
 

@@ -29,6 +29,7 @@ def fill_in(state: State, queue: Queue, options: StoredOptions) -> StoredOptions
     # Without a target, an attempt limit would delete messages.
     if not options.by_name()["max_attempts"] and (config.dead_letter or features.routes_dead_letters):
         config = structs.replace(config, retry_limit=limits.JOB_ATTEMPTS)
+    features = structs.replace(features, job_history_ms=features.job_history_ms or queue.default_history_ms)
     slots = features.group_max_unacked or limits.JOB_GROUP_UNACKED
     figures = features.job_figures or "always"
     return StoredOptions(config, structs.replace(features, group_max_unacked=slots, job_figures=figures))

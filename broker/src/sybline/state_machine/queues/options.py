@@ -16,7 +16,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
-from sybline.state_machine.streams import retention
+from sybline.state_machine.streams import job_history, retention
 from sybline.state_machine.vhosts.policies import CHANGE_STEPS, MATCH_STEPS, NO_MATCH, Policies, PolicyMatch
 
 _NOBODY: Final = Caller("", b"")
@@ -133,6 +133,7 @@ def _apply_options(
         dead_letters.schedule_parked_retry(state, queue)
     elif queue.group_limits is not None:  # Another operator policy may leave its exceptions less.
         flow_control.apply_flow_options(state, queue, features)
+    job_history.follow_option(state, queue)
     state.timers.trims.arm(queue)
     state.waits.wake(queue.number)
     dead_letters.on_space_freed(state, queue)

@@ -12,6 +12,7 @@ from msgspec import Struct, structs
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged
+from sybline.state_machine.commands import HistoryGap
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
 from sybline.state_machine.queues.structures.group_limits import CommonLimits
@@ -61,6 +62,13 @@ class PendingOverflowDrops(Stored, frozen=True):
     body_bytes: int
 
 
+class HistoryCoverage(Stored, frozen=True):
+    """Which runs a job history can have (Q-20)."""
+
+    since_ms: int  # The Unix time at which it was turned on, or of the last batch that retention has deleted.
+    gaps: tuple[HistoryGap, ...]
+
+
 class Queue(QueueMessages):
     """A queue with all its messages."""
 
@@ -70,9 +78,11 @@ class Queue(QueueMessages):
         "announced",
         "config",
         "consumers",
+        "coverage",
         "dead_letter_of",
         "dead_letters",
         "declared",
+        "default_history_ms",
         "delays_for",
         "deleted",
         "found_keys",
@@ -115,6 +125,8 @@ class Queue(QueueMessages):
         self.declared = declared
         self.policies = NO_MATCH
         self.has_job_defaults = False  # See `job_defaults.py`.
+        self.default_history_ms = 0  # The `job_history_ms` of its job defaults.
+        self.coverage: HistoryCoverage | None = None  # Only the stream with a job history has it.
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.is_stream:
             self.history = StreamHistory()
@@ -166,6 +178,11 @@ class Queue(QueueMessages):
         # Unmarked messages need no rule but the limits.
         self.is_plain = options == DEFAULT_FEATURES and self.history is None
         self.exclude_leased_from_usage(excludes=options.limits_exclude_unacked)
+
+    @property
+    def label(self) -> str:
+        """Return its name for reports that also list job histories."""
+        return self.name if self.coverage is None else f"{self.name} (job history)"
 
     @property
     def has_dead_letter_target(self) -> bool:

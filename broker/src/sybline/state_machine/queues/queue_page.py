@@ -12,7 +12,7 @@ from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
-from sybline.state_machine.queues.queue import PendingOverflowDrops, Queue, QueueCounters
+from sybline.state_machine.queues.queue import HistoryCoverage, PendingOverflowDrops, Queue, QueueCounters
 from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.error_texts import ErrorTexts, Trimming
 from sybline.state_machine.queues.structures.group_limits import GroupLimits, GroupLimitsPages
@@ -93,6 +93,8 @@ class QueuePage(Stored, frozen=True):
     has_job_defaults: bool = False
     delays_for: str = ""
     schedules: _PageNumbers = b""
+    default_history_ms: int = 0
+    coverage: HistoryCoverage | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -111,6 +113,7 @@ class QueuePage(Stored, frozen=True):
         "delays_for": versions.ROUTING_WHEN_DUE,
         "schedules": versions.SCHEDULES,
         "error_trimming": versions.ERROR_BUDGET,
+        **dict.fromkeys(("default_history_ms", "coverage"), versions.JOB_HISTORY),
         "has_job_defaults": versions.JOB_DEFAULTS,
     }
 
@@ -166,6 +169,8 @@ class PagedQueue(Queue):
             turns=None if self.turns is None else self.turns.add_to_checkpoint(capture),
             vhost=self.vhost,
             has_job_defaults=self.has_job_defaults,
+            default_history_ms=self.default_history_ms,
+            coverage=self.coverage,
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
@@ -188,6 +193,7 @@ class PagedQueue(Queue):
         queue.config, queue.surplus, queue.deleted = saved.config, saved.surplus, saved.deleted
         queue.set_options(saved.features)
         queue.has_job_defaults = saved.has_job_defaults
+        queue.default_history_ms, queue.coverage = saved.default_history_ms, saved.coverage
         if saved.policies is not None:
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
@@ -315,6 +321,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.throttle is None else (queue.throttle,)),
         *(() if queue.turns is None else queue.turns.dump(expand)),
         *filter(None, (queue.deleted, queue.has_job_defaults, queue.delays_for)),
+        *filter(None, (queue.default_history_ms, queue.coverage)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
         *(() if queue.unique is None else queue.unique.dump(expand)),

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine import versions
@@ -17,6 +17,16 @@ from sybline.state_machine.replies import AckFailure, Delivery, Reason
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.ranges import join_ranges, subranges_in_set, subranges_not_in_set
+
+
+class CountedQueue(Struct, gc=False):
+    """A queue with job figures or a job history."""
+
+    number: int
+    attempts: int  # Its limit, or 0.
+    has_moves: bool
+    has_figures: bool
+    history: int  # The number of that stream, or 0.
 
 
 class DeliveryReads:
@@ -160,12 +170,24 @@ class DeliveryReads:
             assert span is not None, "a holding names only leased ranges"
             yield from map(found.moves.message_id_of, range(first, span.end))
 
-    def counted_queue(self, queue: QueueKey) -> tuple[int, int, bool] | None:
-        """Return a queue's number, its attempt limit or 0, and whether messages have moved. None: no job figures."""
+    def has_job_figures(self, queue: QueueKey) -> bool:
+        """Return whether a queue exists, and has job figures."""
         found = self._state.queues.get(queue)
-        if found is None or found.options.job_figures != "always":
+        return found is not None and found.options.job_figures == "always"
+
+    def counted_queue(self, queue: QueueKey) -> CountedQueue | None:
+        """Return what is needed to follow the runs of a queue, or None if it has neither job figures nor a history."""
+        found = self._state.queues.get(queue)
+        if found is None or not ((options := found.options).job_figures == "always" or options.job_history_ms):
             return None
-        return found.number, requeuing.delivery_limit(self._state, found) or 0, len(found.moves) > 0
+        history = self._state.job_history_of(found) if options.job_history_ms else None
+        return CountedQueue(
+            found.number,
+            requeuing.delivery_limit(self._state, found) or 0,
+            len(found.moves) > 0,
+            options.job_figures == "always",
+            0 if history is None else history.number,
+        )
 
     def has_delivered(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has ever delivered a message."""

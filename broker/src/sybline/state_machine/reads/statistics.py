@@ -71,6 +71,7 @@ class QueueStats(Struct, frozen=True):
     vhost: int = DEFAULT_VHOST
     policies: PolicyMatch = NO_MATCH
     has_job_defaults: bool = False
+    default_history_ms: int = 0
     retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
     delays_for: str = ""  # For a holding queue, its delayed exchange.
     stream: StreamStats | None = None
@@ -114,11 +115,11 @@ class StatisticsReads:
 
     def queue_stats(self) -> Iterator[QueueStats]:
         """Yield all queues in the order of their creation."""
-        return map(_stats, self._state.queues.values())
+        return (_stats(each) for each in self._state.queues.values() if each.coverage is None)
 
     def queue_count(self) -> int:
         """Return the number of queues."""
-        return len(self._state.queues)
+        return sum([len(each.queues) for each in self._state.vhosts.values()])
 
     def exchange_count(self) -> int:
         """Return the number of named exchanges."""
@@ -202,6 +203,7 @@ def _stats(queue: Queue) -> QueueStats:
         trimmed_error_texts=queue.errors.trimming.texts if queue.errors and queue.errors.trimming else 0,
         excluded_bytes=queue.excluded_bytes,
         has_job_defaults=queue.has_job_defaults,
+        default_history_ms=queue.default_history_ms,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,
         retained=queue.retained,

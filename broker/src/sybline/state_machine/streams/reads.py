@@ -13,11 +13,14 @@ from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.queues.queue import HistoryCoverage
+from sybline.state_machine.queues.removal import LOST
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
 from sybline.state_machine.streams.history import NamedReader, Retention, StreamHistory
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, RetainedRange
+from sybline.state_machine.vhosts.names import QueueKey
 
 _FULL_WITHIN_MS: Final = 10_000  # An older rejection says nothing about the present.
 
@@ -37,6 +40,17 @@ class PendingDeletion(NamedTuple):
 
     messages: int
     left_ms: int | None  # None if the period has no deadline.
+
+
+class JobHistory(NamedTuple):
+    """The stream with a queue's job history."""
+
+    key: QueueKey
+    number: int
+    coverage: HistoryCoverage
+    retention_ms: int
+    size_bytes: int
+    is_damaged: bool  # An administrator has discarded records that had no good copy.
 
 
 class StreamView:
@@ -128,6 +142,15 @@ class StreamReads:
         """Return the queue with this number, if it exists and is a stream."""
         found = self._state.streams.get(number)
         return None if found is None or found.history is None else StreamView(self._state, number, found.history)
+
+    def job_history(self, queue: QueueKey) -> JobHistory | None:
+        """Return the job history of a queue, if both exist."""
+        source = self._state.queues.get(queue)
+        if source is None or (found := self._state.job_history_of(source)) is None:
+            return None
+        assert found.coverage is not None
+        is_damaged = LOST in found.read_only_counters.removed
+        return JobHistory(found.key, found.number, found.coverage, found.options.retention_ms, found.bytes, is_damaged)
 
     @property
     def stream_appends(self) -> int:

@@ -3,6 +3,8 @@
 from array import array
 from typing import Final
 
+from msgspec import structs
+
 from sybline.state_machine import versions
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
@@ -57,6 +59,8 @@ def enforce_retention(state: State) -> None:
         stream.mark_dirty()
         first = stream.history.segments.pop(0).summary
         stream.account_for_retained(-first.messages, -first.body_bytes, -first.header_bytes)
+        if stream.coverage is not None:
+            stream.coverage = structs.replace(stream.coverage, since_ms=state.calendar.timer_to_wall(first.last_ms))
         if (grace := stream.history.grace) is not None and grace.end_offset <= stream.history.first_offset:
             end_grace_period(state, stream)
         state.waits.wake(stream.number)

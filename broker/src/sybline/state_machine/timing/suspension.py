@@ -79,5 +79,5 @@ class ExpiryReads:
             counts[QUEUE_EXPIRY] = queue.total - sum(counts.values())
         vhost = self._state.vhosts[queue.vhost].name
         return [
-            ExpiringMessageCount(vhost, queue.name, cause, messages) for cause, messages in counts.items() if messages
+            ExpiringMessageCount(vhost, queue.label, cause, messages) for cause, messages in counts.items() if messages
         ]

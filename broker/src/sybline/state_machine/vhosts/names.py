@@ -21,6 +21,11 @@ def queue_key(vhost: int, name: str) -> QueueKey:
     return QueueKey(f"{_MARK}{vhost}{_MARK}{name}" if vhost or name[:1] == _MARK else name)
 
 
+def job_history_key(vhost: int, name: str) -> QueueKey:
+    """Return the key of the stream with a queue's job history. No name gives `queue_key` this result."""
+    return QueueKey(f"{_MARK}+{vhost}{_MARK}{name}")
+
+
 def name_of(key: QueueKey) -> str:
     """Return the plain queue name from a name that is qualified by its virtual host."""
     return key.split(_MARK, 2)[2] if key[:1] == _MARK else key

@@ -1,0 +1,98 @@
+"""`sybline queues history`: the finished runs of a queue's jobs."""
+
+from argparse import Namespace
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
+from sybline.cli.commands.filter_flags import parse_time_ms
+from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.scans import scan
+from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
+from sybline.util.text import escape_controls
+from sybline.v1 import queues_pb2 as pb
+
+_PAGE_SIZE: Final = 500
+_TEXTS: Final = {
+    "job": ("NAME", "the job has this name, with or without its module"),
+    "job_id": ("ID", "the job has this id"),
+    "group": ("NAME", "the job is of this group, or tenant"),
+    "error": ("TEXT", "the run's error contains this text"),
+}
+
+
+def add_flags(parser: Any) -> None:
+    """Add the command's flags to its parser."""
+    for name, (metavar, text) in _TEXTS.items():
+        parser.add_argument("--" + name.replace("_", "-"), type=require_utf8, metavar=metavar, help=text)
+    since = "the run ended at this time or later: an age such as 2h, or a time such as 2030-01-31T08:00Z"
+    parser.add_argument("--since", type=parse_time_ms, metavar="TIME", help=since)
+    parser.add_argument("--until", type=parse_time_ms, metavar="TIME", help="the run ended before this time")
+    parser.add_argument(
+        "--outcome",
+        action="append",
+        default=[],
+        **choice_kwargs(("done", "retried", "failed", "unknown")),
+        help="the run had this outcome; repeat it for any of several",
+    )
+    parser.add_argument("--count", type=integer_parser(1), default=20, help="most runs to show (default: %(default)s)")
+
+
+async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Show the newest runs that match."""
+    texts = {name: getattr(arguments, name) for name in _TEXTS}
+    wanted = pb.MessageFilter(since_ms=arguments.since, until_ms=arguments.until, **texts)
+    request = pb.FindJobRunsRequest(name=arguments.name, filter=wanted, outcomes=arguments.outcome, loose=True)
+    found = await find_runs(client, arguments, request, arguments.count)
+    if not found.enabled:
+        command = f"sybline queues update {format_queue_arguments(arguments, arguments.name)} --job-history 7d"
+        raise CommandFailed(f"queue {arguments.name} has no job history; turn it on with `{command}`")
+    return CommandResult(found, format_runs(found))
+
+
+async def find_runs(
+    client: MemberClient, arguments: Namespace, request: pb.FindJobRunsRequest, count: int
+) -> pb.FindJobRunsResponse:
+    """Search until `count` runs are found or the history ends, and return the responses as one."""
+    found, request.page_size = pb.FindJobRunsResponse(), min(count, _PAGE_SIZE)
+
+    def take(response: pb.FindJobRunsResponse) -> bool:
+        found.runs.extend(response.runs)
+        found.gaps.extend([each for each in response.gaps if each not in found.gaps])
+        found.enabled, found.since_ms = response.enabled, response.since_ms
+        request.page_size = min(count - len(found.runs), _PAGE_SIZE)
+        return len(found.runs) == count
+
+    progress = await scan(client, arguments, "FindJobRuns", request, take, lambda: f"{len(found.runs):,} found")
+    found.progress.CopyFrom(progress)
+    return found
+
+
+def format_runs(found: pb.FindJobRunsResponse) -> str:
+    """Return a table of the runs, and what the search has not covered."""
+    lines = format_table(without_empty_columns(list(map(_describe, found.runs)))) if found.runs else ["no run matches"]
+    if found.progress.complete:
+        lines.append(f"The history begins at {_format_time(found.since_ms)}.")
+    else:
+        lines.append(f"The search stopped at the newest {len(found.runs):,}, so older runs may match too.")
+    return "\n".join([*lines, *(escape_controls(each.text) for each in found.gaps)])
+
+
+def _describe(run: pb.JobRun) -> dict[str, str]:
+    cells = {
+        "ENDED": _format_time(run.ended_at_ms),
+        "JOB": run.job,
+        "JOB ID": run.job_id,
+        "GROUP": run.group,
+        "ATTEMPT": str(run.attempt),
+        "OUTCOME": run.outcome,
+        "RAN": format_duration(run.ended_at_ms - run.started_at_ms),
+        "WORKER": run.worker,
+        "ERROR": " at ".join([run.error, *run.frames[:1]]),
+    }
+    return {name: escape_controls(text) for name, text in cells.items()}
+
+
+def _format_time(at_ms: int) -> str:
+    return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
