@@ -128,7 +128,10 @@ class Side:
         await wait_until(check, what=f"{self.directory.name}: {what}", poll_s=0.15, deadline_s=1.5 * HANG_S)
 
     async def wait_for_notes(self, key: str, count: int = 1) -> None:
-        await self.wait(lambda: len(self.notes()[key]) >= count, f"{count} notes of {key!r}")
+        start = json.dumps([key])[:-1]
+        await self.wait(
+            lambda: (self.directory / "notes").read_text().count(start) >= count, f"{count} notes of {key!r}"
+        )
 
     def close(self) -> None:
         for each in self.processes:

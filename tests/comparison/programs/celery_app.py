@@ -96,7 +96,7 @@ def described(self):
     if not request.retries:
         raise self.retry(countdown=0.1)
     facts = (request.eta, request.expires, request.root_id == request.id, request.parent_id, request.reply_to)
-    return [request.get("color"), request.get("shape"), request.delivery_info["routing_key"], *map(bool, facts)]
+    return [request.get("color"), request.stamps, request.delivery_info["routing_key"], *map(bool, facts)]
 
 
 @task(bind=True, unique=True, acks_late=True)
