@@ -149,7 +149,7 @@ lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproj
 	@mkdir -p build
 	.venv-tools/bin/uv venv -q --clear --python $(PYTHON) build/lowest
 	.venv-tools/bin/uv pip compile -q --resolution lowest-direct --python build/lowest/bin/python --all-extras pyproject.toml \
-	  -o build/lowest.txt
+	  -c <(printf '%s>=5.5\n' celery kombu) -o build/lowest.txt  # These tests use sybline://, which needs 5.5.
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python -r build/lowest.txt \
 	  $$(sed -nE 's/^((hypothesis|pytest|pika|pamqp|cronsim|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python --no-deps -e .
@@ -293,7 +293,7 @@ BENCH.drain = tests.bench.drain
 BENCH.flow = tests.bench.flow_control $(PARTS)
 ## the confirms of one virtual host while another one floods, beside RabbitMQ
 BENCH.neighbour = tests.bench.neighbour
-## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=workers: 8, PLAN=all: 45; takes parts, RELEASE=commit, SECONDS=n
+## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=celery: 6, PLAN=all: 45; takes parts, RELEASE=commit, SECONDS=n
 BENCH.peers = tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) $(if $(SECONDS),--seconds $(SECONDS)) $(if $(PARTS),--only $(PARTS))
 ## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)
 BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))

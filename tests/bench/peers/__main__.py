@@ -21,6 +21,8 @@ import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import uvloop
@@ -94,12 +96,28 @@ class Run:
 
     async def follow(self, plan: plans.Plan, makes: Mapping[str, Make]) -> None:
         """Measure the brokers in turn in each series, so that a slow minute of the machine does not hit only one."""
+        if plans.is_only_celery(plan):
+            await self._on_running_clusters(plan, {name: make() for name, make in makes.items()})
+            return
         for series in range(1, max(part.series for part in plan) + 1):
             for name, make in makes.items():
                 scenarios = plans.scenarios_of(plan, name, series)
                 while scenarios:
                     tell(f"series {series}: {make().title}")
                     scenarios = await self._on_new_cluster(make(), scenarios)
+
+    async def _on_running_clusters(self, plan: plans.Plan, brokers: Mapping[str, Broker]) -> None:
+        """Start all brokers once, and let them take turns in each scenario."""
+        with ExitStack() as stack:
+            for name, broker in brokers.items():
+                (directory := self._setup.directory / name).mkdir()
+                stack.callback(broker.stop)
+                await broker.start(directory)
+                tell(await _pids(broker))
+            for series, scenario in product(range(1, max(part.series for part in plan) + 1), plans.SCENARIOS):
+                for name, broker in brokers.items():
+                    if scenario in plans.scenarios_of(plan, name, series):
+                        await self._measure(broker, scenario)
 
     async def _on_new_cluster(self, broker: Broker, scenarios: list[Scenario]) -> list[Scenario]:
         """Start a cluster, measure until a scenario spoils it or needs another, and return the remaining ones."""
@@ -124,7 +142,7 @@ class Run:
     async def _measure(self, broker: Broker, scenario: Scenario) -> bool:
         try:
             values = await scenario.measure(broker, self._setup)
-            values = network_disk.check_and_move(values) if self._is_slow else values
+            values = network_disk.check_and_move(values, syncs=broker.kind != "single") if self._is_slow else values
         except Exception as error:  # of any client; the other scenarios go on
             self._fail(f"{broker.title}, {scenario.name}", error)
             return False
@@ -162,10 +180,13 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     python = (python or Path(sys.executable)).absolute()
     names, is_slow = (
         {name for part in plan if part.scenarios for name in part.brokers},
-        arguments.plan in (network_disk.PLAN, network_disk.WORKERS_PLAN),
+        arguments.plan in (network_disk.PLAN, network_disk.CELERY_PLAN),
     )
     makes = install(names, python, arguments.release, is_slow=is_slow)
-    setup = Setup(directory, _installed(installing.build_go_programs, "Go clients"), arguments.seconds)
+    needs_go = arguments.hold or not plans.is_only_celery(plan)
+    setup = Setup(
+        directory, _installed(installing.build_go_programs, "Go clients") if needs_go else None, arguments.seconds
+    )
     if is_slow:
         if (library := _installed(network_disk.build_library, "the simulated disk")) is None:
             return ["the simulated disk could not be built"]
@@ -176,7 +197,6 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
     where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}."
-    where += f" Each fsync has {network_disk.DELAY_MS} ms of simulated latency on top." if is_slow else ""
     run = Run(setup, is_slow=is_slow)
     try:
         async with asyncio.timeout(60 * arguments.minutes):
@@ -187,7 +207,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
         rows += list(filter(None, map(network_disk.move_row, rows)))
         results = page.merge(arguments.results, run.results) if arguments.results else run.results
-        say(f"`{command}`\n\n{page.MEASURED_ON}{where}\n")
+        say(f"`{command}`\n\n{page.MEASURED_ON}{where} {network_disk.REMARK if is_slow else ''}\n")
         table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")
@@ -212,7 +232,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument(
-        "--seconds", type=seconds, help="of each measurement (default: 15 for Celery, 3 for a fleet, else 1)"
+        "--seconds", type=seconds, help="of each measurement (default: 2 for Celery, 3 for a fleet, else 1)"
     )
     parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), help="runs of each measurement")
     parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=90, help="time limit (default: 90)")

@@ -1,35 +1,35 @@
-"""The programs of `celery_tasks.py`: ROLE ARGUMENT…. Each runs until it is killed, in the directory of their files."""
+"""The programs of `celery_tasks.py`. Each runs until it is killed, in the directory of their files."""
 
 import json
 import os
-import sys
+import struct
 import time
 from pathlib import Path
+from timeit import timeit
 from typing import Any
 
-from celery import Celery
+from celery import Celery, group
 from celery.signals import worker_ready
 
 BACKLOG_MAX = 200  # producers pause above it, so the rate is one that the workers keep up with
 PAUSE_S = 0.01
 TEXT = "x" * 200
+TIME = struct.Struct("d")
 URL, QUEUE = os.environ["BENCH_BROKER"], os.environ["BENCH_QUEUE"]
-SENT, DONE, SEEN, TIMES = map(Path, ("tasks-sent", "tasks-done", "tasks-seen", "delay-times"))
+SENT, DONE, SEEN, TIMES = map(Path, ("tasks-sent", "tasks-done", "tasks-seen", "send-times"))
 
 app = Celery("bench", broker=URL)
 if os.environ["BENCH_SETUP"]:
     import sybline.celery
 
     sybline.celery.setup(app)
-app.conf.update(task_acks_late=True, task_ignore_result=True, worker_enable_remote_control=False)
-app.conf.update(task_default_queue=QUEUE, **json.loads(os.environ["BENCH_SETTINGS"]))
-if URL.startswith("amqp"):
-    app.conf.update(broker_transport_options={"confirm_publish": True}, task_default_queue_type="quorum")
+app.conf.update(task_default_queue=QUEUE, task_ignore_result=True, worker_enable_remote_control=False)
+app.conf.update(json.loads(os.environ["BENCH_SETTINGS"]))
 
 
 def count(path: Path) -> None:
     with path.open("ab") as file:
-        file.write(b".")
+        file.write(TIME.pack(time.monotonic()))
 
 
 def say_ready(*_: object, **__: object) -> None:
@@ -37,7 +37,9 @@ def say_ready(*_: object, **__: object) -> None:
 
 
 @app.task(name="count")
-def task(_text: str) -> None:
+def task(_text: str, seconds: float = 0.0) -> None:
+    if seconds:
+        time.sleep(seconds)
     count(DONE)
 
 
@@ -52,7 +54,7 @@ def produce() -> None:
     count(SENT)
     say_ready()
     while True:
-        while SENT.stat().st_size - DONE.stat().st_size > BACKLOG_MAX:
+        while SENT.stat().st_size - DONE.stat().st_size > BACKLOG_MAX * TIME.size:
             time.sleep(PAUSE_S)
         result = task.delay(TEXT)
         count(SENT)
@@ -60,13 +62,11 @@ def produce() -> None:
             result.get()
 
 
-def fill(tasks: str, seconds: str) -> None:
-    """Send tasks until either limit is reached, and store how long each call took."""
-    task.delay(TEXT)  # It connects.
-    times, ends_s = [], time.perf_counter() + float(seconds)
-    while len(times) < int(tasks) and (began_s := time.perf_counter()) < ends_s:
-        task.delay(TEXT)
-        times.append(time.perf_counter() - began_s)
+def fill(calls: int, group_size: int, task_s: float) -> None:
+    """Send single tasks and then a group, and store how long each call took."""
+    task.delay(TEXT, task_s)  # It connects.
+    times = [timeit(lambda: task.delay(TEXT, task_s), "gc.enable()", number=1) for _ in range(calls)]
+    times.append(timeit(lambda: group(task.s(TEXT, task_s) for _ in range(group_size))(), "gc.enable()", number=1))
     TIMES.write_text(json.dumps(times))
     say_ready()
     time.sleep(3_600)
@@ -87,7 +87,7 @@ def monitor() -> None:
         receiver.capture(wakeup=False)
 
 
-def work_without_celery(threads: str) -> None:
+def work_without_celery(threads: int) -> None:
     """Run the same tasks on Sybline's Python client."""
     import sybline
 
@@ -97,8 +97,4 @@ def work_without_celery(threads: str) -> None:
 
     with sybline.connect(URL).blocking() as broker:
         say_ready()
-        broker.consume(QUEUE).run(handle, workers=int(threads))
-
-
-if __name__ == "__main__":
-    {role.__name__: role for role in (work, produce, fill, monitor, work_without_celery)}[sys.argv[1]](*sys.argv[2:])
+        broker.consume(QUEUE).run(handle, workers=threads)

@@ -1,97 +1,82 @@
-"""What a Celery team runs: two workers with two children each, empty tasks with late acks, and three producers."""
+"""What a Celery team runs: a steady flow of tasks, and a large batch."""
 
 import asyncio
+import itertools
 import json
-import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
+from dataclasses import dataclass, field
 from statistics import median
 
 import sybline
 from tests.bench.peers.brokers import Broker
+from tests.bench.peers.celery_processes import WAIT_S, Application
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.sybline import SyblineMembers
 from tests.bench.peers.table import Row
-from tests.support.processes import Processes, cpu_s
+from tests.support.processes import cpu_s
 from tests.support.waiting import wait_for
 
 TABLE, COST = "Celery", "Cost per task"
 PRODUCERS, WORKERS, CHILDREN = 3, 2, 2
-MEASURE_S, WARM_UP_S, WAIT_S = 15.0, 1.0, 120.0
-BACKLOG, CLIENT_BACKLOG = 5_000, 30_000  # tasks
-WARM_UP_SHARE = 0.2  # of a backlog; one worker starts before the other
+MEASURE_S, WARM_UP_S = 2.0, 0.3
+GROUP, SINGLE_CALLS, CLIENT_BACKLOG = 1_500, 60, 20_000  # tasks
+WARM_UP_SHARE = 0.1  # of a backlog
 SEEN_SHARE_MIN = 0.9  # A monitor that falls behind would leave its work out of the rate.
-APP = Path(__file__).with_name("celery_app.py")
-PREFETCH_1 = {"worker_prefetch_multiplier": 1}
-WITH_SETUP = "… with `setup`"
-DELAY, BACKLOG_RATE = Row("one `delay()`, p50", "ms", TABLE), Row("running a backlog", "/s", TABLE)
-CLIENT_RATE = Row("… on the Python client, without Celery", "/s", TABLE)
+LATE_ACKS, PREFETCH_1 = {"task_acks_late": True}, {"worker_prefetch_multiplier": 1}
+DURABLE = {"broker_transport_options": {"confirm_publish": True}, "task_default_queue_type": "quorum"}
+DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", TABLE), Row(f"sending a `group` of {GROUP:,}", "/s", TABLE)
+CLIENT_RATE = Row("a backlog on the Python client, without Celery", "/s", TABLE)
+Settings = Mapping[str, object]
+_queues = (f"tasks-{number}" for number in itertools.count())
 
 
-class Application:
-    """The processes of one Celery application, which has a queue of its own."""
+def choose_settings(broker: Broker, url: str, *, is_plain: bool) -> tuple[bool, Settings]:
+    """Return whether an application calls `setup`, and its settings.
 
-    def __init__(self, directory: Path, url: str, queue: str, settings: dict[str, object], *, has_setup: bool) -> None:
-        self.log = directory / "celery.log"
-        for name in (self.log.name, "tasks-sent", "tasks-done", "tasks-seen"):
-            (directory / name).write_bytes(b"")
-        self.processes = Processes()
-        self.roles: list[str] = []
-        self._environment = {"BENCH_BROKER": url, "BENCH_QUEUE": queue, "BENCH_SETTINGS": json.dumps(settings)}
-        self._environment |= {"BENCH_SETUP": "1" if has_setup else "", "C_FORCE_ROOT": "1"}
-
-    def start(self, role: str, *arguments: object) -> None:
-        self.roles.append(role)
-        self.processes.start([sys.executable, "-P", APP, role, *map(str, arguments)], self.log, self._environment)
-
-    def start_workers(self, *, has_events: bool = False) -> None:
-        flags = ("--without-gossip", "--without-mingle", "--task-events" if has_events else "--without-heartbeat")
-        for number in range(WORKERS):
-            self.start("work", f"--concurrency={CHILDREN}", f"--hostname=w{number}", *flags)
-
-    async def wait_until_ready(self) -> None:
-        def are_all_ready() -> bool:
-            self.processes.check()
-            return self.log.read_text().count("bench: ready") == len(self.roles)
-
-        await wait_for(are_all_ready, what="Celery's processes run", deadline_s=WAIT_S, poll_s=0.1)
-
-    def count(self, name: str = "tasks-done") -> int:
-        self.processes.check()
-        return self.log.with_name(name).stat().st_size
-
-    async def time_backlog(self, tasks: int) -> float:
-        """Return the rate at which the workers run a backlog of this size."""
-        await wait_for(lambda: self.count() >= WARM_UP_SHARE * tasks, what="tasks run", deadline_s=WAIT_S, poll_s=0.02)
-        before, began_s = self.count(), time.monotonic()
-        await wait_for(lambda: self.count() >= tasks, what="all tasks have run", deadline_s=WAIT_S, poll_s=0.02)
-        return (self.count() - before) / (time.monotonic() - began_s)
+    In place of the call, RabbitMQ gets the settings with its guarantees, and Redis keeps Celery's defaults.
+    """
+    durable = DURABLE if url.startswith("amqp") else {}
+    if is_plain:
+        return False, LATE_ACKS | durable
+    if broker.kind == "peer":
+        return False, LATE_ACKS | PREFETCH_1 | durable
+    return broker.kind != "single", {}
 
 
 @contextmanager
 def _application(
-    setup: Setup, url: str, queue: str, settings: dict[str, object], *, has_setup: bool = False
+    broker: Broker, setup: Setup, url: str, settings: Settings, *, is_plain: bool = False, queue: str = ""
 ) -> Iterator[Application]:
-    application = Application(setup.directory, url, queue, settings, has_setup=has_setup)
+    has_setup, common = choose_settings(broker, url, is_plain=is_plain)
+    environment = {
+        "BENCH_BROKER": url,
+        "BENCH_QUEUE": queue or next(_queues),
+        "BENCH_SETTINGS": json.dumps({**common, **settings}),
+        "BENCH_SETUP": "1" if has_setup else "",
+        "C_FORCE_ROOT": "1",
+    }
+    application = Application(setup.directory, environment)
     try:
         yield application
     except (RuntimeError, AssertionError, ZeroDivisionError) as error:
-        raise RuntimeError(f"{error}; Celery printed: {application.log.read_text()[-1000:]}") from error
+        raise RuntimeError(f"{error}; Celery printed: {application.log[-1000:]}") from error
     finally:
-        application.processes.stop()
+        application.stop()
+
+
+def _start_workers(application: Application, workers: int, *, has_events: bool = False) -> None:
+    flags = ("--without-gossip", "--without-mingle", "--task-events" if has_events else "--without-heartbeat")
+    for number in range(workers):
+        application.start("work", f"--concurrency={CHILDREN}", f"--hostname=w{number}", *flags)
 
 
 async def _read_counters(broker: Broker, application: Application) -> dict[str, float]:
     """Return the counters that are divided by the number of tasks: commits, and CPU time by role."""
-    counters = {"commits": await broker.count_commits()} if isinstance(broker, SyblineMembers) else {}
-    counters["members_us"] = 1e6 * sum(map(cpu_s, broker.pids()))
-    for role, pid in zip(application.roles, application.processes.pids(), strict=True):
-        pids = [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
-        counters[f"{role}_us"] = counters.get(f"{role}_us", 0.0) + 1e6 * sum(map(cpu_s, pids))
-    return counters | {"all_us": sum(used for name, used in counters.items() if name.endswith("_us"))}
+    commits = {"commits": await broker.count_commits()} if isinstance(broker, SyblineMembers) else {}
+    used = {"members_us": 1e6 * sum(map(cpu_s, broker.pids())), **application.cpu_us()}
+    return commits | used | {"all_us": sum(used.values())}
 
 
 @dataclass(frozen=True)
@@ -100,8 +85,9 @@ class Load:
 
     name: str
     title: str
-    settings: dict[str, object]
+    settings: Settings = field(default_factory=dict)
     has_events: bool = False
+    is_plain: bool = False
 
     @property
     def rows(self) -> dict[str, Row]:
@@ -112,70 +98,100 @@ class Load:
         }
 
     async def measure(self, broker: Broker, setup: Setup) -> Values:
-        url, has_setup, is_ours = (
-            await broker.celery_url(),
-            self.title == WITH_SETUP,
-            isinstance(broker, SyblineMembers),
-        )
-        if url is None or (has_setup and not is_ours):
+        if (url := await broker.celery_url()) is None:
             return {}
-        with _application(setup, url, self.name, self.settings, has_setup=has_setup) as application:
+        with _application(broker, setup, url, self.settings, is_plain=self.is_plain) as application:
             figures = await self._run(broker, application, setup.seconds or MEASURE_S)
         shown = (f"{key}={value:.{0 if value >= 100 else 2}f}" for key, value in figures.items())
         tell(f"{broker.title}, {self.name}: {' '.join(shown)}")
-        values = {row: figures[key] for key, row in self.rows.items() if key in figures}
-        if self.settings == PREFETCH_1 and not (self.has_events or is_ours):  # A peer has only the settings of `setup`.
-            values[Row(WITH_SETUP, "/s", TABLE)] = figures["per_s"]
-        return values
+        return {row: figures[key] for key, row in self.rows.items() if key in figures}
 
     async def _run(self, broker: Broker, application: Application, seconds: float) -> dict[str, float]:
         if self.has_events:
             application.start("monitor")
-            await application.wait_until_ready()
-        application.start_workers(has_events=self.has_events)
+        _start_workers(application, WORKERS, has_events=self.has_events)
+        await application.wait_until_ready()
         for _ in range(PRODUCERS):
             application.start("produce")
         await application.wait_until_ready()
         await asyncio.sleep(WARM_UP_S)
-        first, before, began_s = await _read_counters(broker, application), application.count(), time.monotonic()
+        first, before, began_s = await _read_counters(broker, application), len(application.times()), time.monotonic()
         await asyncio.sleep(seconds)
-        last, tasks = await _read_counters(broker, application), application.count() - before
+        last, tasks = await _read_counters(broker, application), len(application.times()) - before
         figures = {"per_s": tasks / (time.monotonic() - began_s)}
-        if self.has_events and (seen := application.count("tasks-seen")) < SEEN_SHARE_MIN * (before + tasks):
+        if self.has_events and (seen := len(application.times("tasks-seen"))) < SEEN_SHARE_MIN * (before + tasks):
             raise RuntimeError(f"the monitor saw only {seen} of {before + tasks} tasks")
         return figures | {name: (last[name] - first[name]) / tasks for name in first}
 
 
-async def _measure_backlog(broker: Broker, setup: Setup) -> Values:
-    """Let one producer fill a queue, and then let the workers empty it."""
-    if (url := await broker.celery_url()) is None:
+@dataclass(frozen=True)
+class Batch:
+    """One producer sends a group, and then one worker runs it."""
+
+    name: str
+    title: str
+    tasks: int
+    task_s: float = 0.0
+    settings: Settings = field(default_factory=dict)
+
+    @property
+    def rows(self) -> tuple[Row, ...]:
+        return *((DELAY, GROUP_RATE) if self.tasks == GROUP else ()), Row(self.title, "/s", TABLE)
+
+    async def measure(self, broker: Broker, setup: Setup) -> Values:
+        if (url := await broker.celery_url()) is None:
+            return {}
+        with _application(broker, setup, url, self.settings) as application:
+            application.start("fill", SINGLE_CALLS if DELAY in self.rows else 0, self.tasks, self.task_s)
+            await application.wait_until_ready()
+            *calls_s, group_s = json.loads((setup.directory / "send-times").read_text())
+            values = {DELAY: 1e3 * median(calls_s), GROUP_RATE: self.tasks / group_s} if calls_s else {}
+            _start_workers(application, 1)
+            values[self.rows[-1]] = await _time_backlog(application, self.tasks, setup.seconds or MEASURE_S)
+        tell(f"{broker.title}, {self.name}: {' '.join(f'{value:,.2f}' for value in values.values())}")
+        return values
+
+
+async def _time_backlog(application: Application, tasks: int, seconds: float) -> float:
+    """Return the rate at which a backlog runs after its warm-up, until it is done or the time is over."""
+    first = round(WARM_UP_SHARE * tasks)
+
+    def is_over() -> bool:
+        times = application.times()
+        return len(times) >= tasks or (len(times) > first + CHILDREN and times[-1] - times[first] > seconds)
+
+    await wait_for(is_over, what="the backlog has run", deadline_s=WAIT_S + seconds, poll_s=0.05)
+    times = application.times()[first::CHILDREN]  # Whole rounds, because a worker's processes may end tasks together.
+    return CHILDREN * (len(times) - 1) / (times[-1] - times[0])
+
+
+async def _measure_client(broker: Broker, setup: Setup) -> Values:
+    if broker.protocol != "sybline" or (url := await broker.celery_url()) is None:
         return {}
-    with _application(setup, url, "backlog", {}) as application:
-        application.start("fill", BACKLOG, setup.seconds or MEASURE_S)
-        await application.wait_until_ready()
-        times = json.loads((setup.directory / "delay-times").read_text())
-        application.start_workers()
-        values = {DELAY: 1e3 * median(times), BACKLOG_RATE: await application.time_backlog(len(times))}
-    if broker.protocol == "sybline":
-        await broker.create_queue("client")
-        async with sybline.connect(url) as client:
-            await client.publish_many("client", [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
-        with _application(setup, url, "client", {}) as application:
-            for _ in range(WORKERS):
-                application.start("work_without_celery", CHILDREN)
-            values[CLIENT_RATE] = await application.time_backlog(CLIENT_BACKLOG)
-    tell(f"{broker.title}, celery-backlog: {' '.join(f'{value:,.2f}' for value in values.values())}")
-    return values
+    await broker.create_queue(queue := next(_queues))
+    async with sybline.connect(url) as client:
+        await client.publish_many(queue, [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
+    with _application(broker, setup, url, {}, is_plain=True, queue=queue) as application:
+        application.start("work_without_celery", CHILDREN)
+        return {CLIENT_RATE: await _time_backlog(application, CLIENT_BACKLOG, setup.seconds or MEASURE_S)}
 
 
 LOADS = (
-    Load("celery", "default prefetch", {}),
-    Load("celery-prefetch-1", "prefetch multiplier 1", PREFETCH_1),
-    Load("celery-setup", WITH_SETUP, {}),
-    Load("celery-events", "… with task events and a monitor", PREFETCH_1, has_events=True),
-    Load("celery-results", "awaiting each `rpc://` result", {"result_backend": "rpc://", "task_ignore_result": False}),
+    Load("celery-setup", "a steady flow"),
+    Load("celery-events", "… with task events and a monitor", has_events=True),
+    Load(
+        "celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", "task_ignore_result": False}
+    ),
+    Load("celery", "… without `setup`, with late acks", is_plain=True),
+    Load("celery-prefetch-1", "… and with prefetch multiplier 1", PREFETCH_1, is_plain=True),
+)
+BATCHES = (
+    Batch("celery-backlog", "running that backlog", GROUP),
+    Batch("celery-10ms", "… of 10 ms tasks", 120, 0.01),
+    Batch("celery-100ms", "… of 100 ms tasks", 20, 0.1),
 )
 CELERY = (
     *(Scenario(load.name, tuple(load.rows.values()), load.measure) for load in LOADS),
-    Scenario("celery-backlog", (DELAY, BACKLOG_RATE, CLIENT_RATE), _measure_backlog),
+    *(Scenario(batch.name, batch.rows, batch.measure) for batch in BATCHES),
+    Scenario("celery-client", (CLIENT_RATE,), _measure_client),
 )

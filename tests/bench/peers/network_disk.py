@@ -16,8 +16,9 @@ from tests.bench.peers.table import Row
 from tests.support import installing
 
 PLAN, TABLE = "network-disk", "Network disk"
-WORKERS_PLAN, CELERY_TABLE = "workers-network-disk", "Celery on a network disk"
+CELERY_PLAN, CELERY_TABLE = "celery-network-disk", "Celery on a network disk"
 DELAY_MS = 2
+REMARK = f"The network disk is simulated: each fsync takes {DELAY_MS} ms longer."
 _DELAY_NS = DELAY_MS * 1_000_000
 _SOURCE = Path(__file__).with_name("slow_sync.c")
 _GO_CALL = "return syscall.Fsync(fd.Sysfd)"
@@ -66,7 +67,7 @@ def move_row(row: Row) -> Row | None:
     return replace(row, table=TABLE) if is_measured else None
 
 
-def check_and_move(values: Values) -> Values:
+def check_and_move(values: Values, *, syncs: bool = True) -> Values:
     """Return the values for the table of this disk.
 
     Raises:
@@ -74,6 +75,6 @@ def check_and_move(values: Values) -> Values:
     """
     moved = {own: value for row, value in values.items() if (own := move_row(row)) is not None}
     for row, value in moved.items():
-        if row.unit == "ms" and value < DELAY_MS:
+        if syncs and row.unit == "ms" and value < DELAY_MS:
             raise RuntimeError(f"{row.title} is {value:.2f} ms, less than the {DELAY_MS} ms of one sync")
     return moved

@@ -1,16 +1,15 @@
 """Keeps the results of several commands in a file, and writes their tables into the docs."""
 
 import json
-import math
 import re
 from collections.abc import Sequence
-from dataclasses import astuple, replace
+from dataclasses import astuple
 from pathlib import Path
 from statistics import median
 
 from tests.bench.peers import celery_tasks, network_disk, table
 from tests.bench.peers.brokers import MEMBERS
-from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, FLEET, MANY_QUEUES, flow_rows
+from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, MANY_QUEUES, flow_rows
 from tests.bench.peers.scenarios import PYTHON
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
@@ -25,12 +24,14 @@ PAGES = {  # of the tables that are not in docs/performance.md
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
-    "default prefetch": "Celery tasks with late acks",
-    "20 queues": "250 connections, one message at a time, 20 queues",
-    "1 queue, prefetch 1": "One queue, with prefetch 1",
-    "sequential publish, p50": "One publish at a time, p50",
-    "consume and ack a backlog": "Consuming a backlog",
+    "a steady flow": "A steady flow",
+    "… with task events and a monitor": "With task events",
+    "… awaiting each `rpc://` result": "Awaiting `rpc://` results",
+    "sending a `group` of 1,500": "Sending a `group`",
+    "running that backlog": "Running a backlog",
+    "… of 100 ms tasks": "A backlog of 100 ms tasks",
 }
+DISKS = {celery_tasks.TABLE: "local disk", network_disk.CELERY_TABLE: "network disk"}
 ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
 
@@ -47,41 +48,39 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
     """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
     A release, a cluster that does not fsync and the Python clients are left out. The README's summary needs the results
-    of the plans `headline` and `workers`, which `--results` joins.
+    of the plans `celery` and `celery-network-disk`, which `--results` joins.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
-    not_summarised = (network_disk.TABLE, network_disk.CELERY_TABLE, *ONLY_PRINTED)
-    summary = _summarise([row for row in rows if row.table not in not_summarised], shown)
+    summary = _summarise(shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
-        if "ours" in kinds and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
-            _update(root / PAGES.get(name, "docs/performance.md"), name, rows, shown, machine)
+        if ("amqp" if name == SUMMARY else "ours") in kinds and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
+            is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE, SUMMARY)
+            where = f"{machine} {network_disk.REMARK}" if is_slow else machine
+            _update(root / PAGES.get(name, "docs/performance.md"), name, rows, shown, where)
     if (cores := break_even_cores(shown)) is not None:
         _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
 
 
-def _summarise(rows: Sequence[Row], results: Results) -> Results:
-    """Return the medians of the main rows and of that with the lowest ratio. Each main row needs a peer."""
-    columns, by_title = table.columns_of(FLEET, results), {row.title: row for row in rows}
-    titles = {by_title[title]: shown for title, shown in SUMMARY_TITLES.items() if title in by_title}
-    compared = {row for column, row in results if column.kind == "peer" and column in columns}
-    if len(titles.keys() & compared) < len(SUMMARY_TITLES):
-        return {}
-    ratios = {
-        (row, each): table.compare(row, columns, results, each) for row in by_title.values() for each in table.RATIOS
+def _summarise(results: Results) -> Results:
+    """Return the medians of Celery's main rows over AMQP, which we recommend, if each has a peer on both disks."""
+    rows = {
+        Row(title, "/s", name): Row(f"{shown}, {disk}", "/s", SUMMARY)
+        for title, shown in SUMMARY_TITLES.items()
+        for name, disk in DISKS.items()
     }
-    worst, _ = min(ratios, key=lambda key: ratios[key] or math.inf)
-    titles[worst] = f"**The worst row:** {titles.get(worst, worst.title)}"
+    if rows.keys() - {row for column, row in results if column.kind == "peer"}:
+        return {}
     return {
-        (column, replace(row, title=title, table=SUMMARY)): [median(results[column, row])]
-        for row, title in titles.items()
-        for column in columns
-        if (column, row) in results
+        (column, shown): [median(values)]
+        for wanted, shown in rows.items()
+        for (column, row), values in results.items()
+        if row == wanted and column.kind != "ours"
     }
 
 

@@ -33,12 +33,12 @@ Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
     "headline": (Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)), Part(OURS, ("fleet-1-unary",))),
     "workers": (  # the other tables of docs/performance.md and docs/sizing.md
-        Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
     network_disk.PLAN: (Part(SYNCING, ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one")),),
-    network_disk.WORKERS_PLAN: (Part(("sybline", *OVER_AMQP), CELERY_ROWS),),
+    "celery": (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),),
+    network_disk.CELERY_PLAN: (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in FLOWS]),
@@ -64,6 +64,11 @@ def narrowed(plan: Plan, names: Collection[str], series: int | None) -> Plan:
         )
         for part in plan
     ]
+
+
+def is_only_celery(plan: Plan) -> bool:
+    """Return whether a plan needs neither Go nor new clusters."""
+    return all(name in CELERY_ROWS for part in plan for name in part.scenarios)
 
 
 def scenarios_of(plan: Plan, broker: str, series: int) -> list[Scenario]:

@@ -52,6 +52,7 @@ class Ratio:
 RATIOS = (
     Ratio("gRPC ratio", "ours", "peer"),
     Ratio("AMQP ratio", "amqp", "peer"),
+    Ratio("AMQP to Redis", "amqp", "single"),
     Ratio("Ratio to the release", "ours", "release"),
 )
 

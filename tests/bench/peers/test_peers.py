@@ -217,8 +217,8 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
     before = lines()
     page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
     after = lines()
-    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + len(page.SUMMARY_TITLES) + 1
-    assert after.count("Measured on a test.") == 1 + len({row.table for row in ROWS})
+    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS)
+    assert after.count("Measured on a test.") == len({row.table for row in ROWS})
     assert prose(after) == prose(before)
     page.update_docs(tmp_path, "another machine.", ROWS, {(OURS, ROWS[0]): [5.0]})
     assert lines() == after, "without a peer, a comparison stays"
@@ -235,17 +235,27 @@ def test_network_disk_has_a_table_of_its_own(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("pages")
 def test_readme_keeps_its_table_unless_all_of_its_rows_were_measured(tmp_path: Path) -> None:
-    results = {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS if row.table != "Celery"}
+    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results)
     assert (tmp_path / "README.md").read_text() == (installing.ROOT / "README.md").read_text()
 
 
 @pytest.mark.usefixtures("pages")
-def test_generated_docs_state_the_worst_benchmark_result_and_a_cores_per_node_estimate(tmp_path: Path) -> None:
+def test_readme_shows_the_medians_of_celery_with_setup_on_both_disks_beside_redis(tmp_path: Path) -> None:
+    rows = [*ROWS, *filter(None, map(network_disk.move_row, ROWS))]
+    values = {OURS: [1.0], OVER_AMQP: [10.0, 20.0, 90.0], SAFE: [10.0], Column("Redis", "single"): [40.0]}
+    page.update_docs(tmp_path, "a test.", rows, {(column, row): values[column] for column in values for row in rows})
+    for disk in ("local", "network"):
+        assert (
+            f"| A steady flow, {disk} disk, /s | 20 | 10 | 40 | 2.00 | 0.50 |" in (tmp_path / "README.md").read_text()
+        )
+
+
+@pytest.mark.usefixtures("pages")
+def test_generated_docs_state_a_cores_per_node_estimate(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})
-    assert "**The worst row:** 20 queues: CPU of all members" in (tmp_path / "README.md").read_text()
     assert "about **9.0 cores per node" in (tmp_path / "docs" / "sizing.md").read_text()
 
 
