@@ -1,4 +1,4 @@
-"""What happens to a compared application. Each event is a scenario for Celery and for dramatiq."""
+"""What happens to a compared application. Each event of ALL is a scenario for Celery and for dramatiq."""
 
 import asyncio
 from collections import Counter
@@ -58,8 +58,9 @@ class Fleet:
         for code in await asyncio.gather(*(worker.stop() for worker in self.workers)):
             self.side.note("exit codes", code)
         self.side.note("messages left", await self._count_messages())
-        for name, count in (await self._count_dead_letters()).items():
-            self.side.note(f"dead letters of {name}", count)
+        dead = await self._count_dead_letters()
+        for name in {*dead, *(key.removeprefix("hooks of ") for key in self.side.notes() if "hooks of " in key)}:
+            self.side.note(f"dead letters of {name}", dead[name])
 
     async def _count_messages(self) -> int:
         info = await self.side.broker.queue_info(self.queue)
@@ -82,9 +83,10 @@ async def backlog(fleet: Fleet) -> None:
 
 
 async def faults(fleet: Fleet) -> None:
-    """Tasks expire, lose their process, or exceed their time limit."""
+    """Tasks expire, fail, are unknown, lose their process, or exceed their time limit."""
     sender = await fleet.send("expired")
     await fleet.start_workers()
+    await sender.run("collect()")
     for workload in fleet.faults:
         await sender.run(f"send({workload!r}); collect()")
 
@@ -97,6 +99,18 @@ async def restart(fleet: Fleet) -> None:
     await asyncio.to_thread(fleet.side.cluster[1].stop)
     await fleet.side.cluster.restart()
     await sender.run(f"fill_slots({fleet.slots}); send(*{COMMON}); collect()")
+
+
+async def outage(fleet: Fleet) -> None:
+    """The member is killed while long tasks fill a Celery worker's slots, and others wait."""
+    sender = await fleet.send(*["interrupted"] * fleet.slots, "waiting")
+    await fleet.start_workers()
+    await fleet.side.wait_for_notes("runs of interrupted", fleet.slots)
+    await sender.run("inspect_worker()")
+    fleet.side.cluster[1].kill()
+    await fleet.side.cluster.restart()
+    fleet.release_long_task()
+    await sender.run("collect()")
 
 
 async def shutdown(fleet: Fleet) -> None:

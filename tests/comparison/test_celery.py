@@ -53,6 +53,7 @@ SHORT = [
     Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
 ]
+RARE = [Case(events.outage, "fork", NEWEST), Case(mixed_releases, "fork", NEWEST, member=releases.LATEST)]
 
 
 def cover_pairs() -> list[Case]:
@@ -98,7 +99,7 @@ def choose_cases() -> list[Case]:
     if FORM == "pre":
         return [Case(event, pool, "pre") for event, pool in product((backlog, faults, restart, shutdown), POOLS)]
     if IS_LONG:
-        return [*SHORT, *cover_pairs(), Case(mixed_releases, "fork", NEWEST, member=releases.LATEST)]
+        return [*SHORT, *RARE, *cover_pairs()]
     return SHORT
 
 
@@ -112,7 +113,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
     async def scenario(side: Side) -> None:
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
-        fleet.faults = ("failing",) if "--pool" in flags else ("failing", "killed", "overdue")
+        fleet.faults = ("failing", "unknown", "lapsed", *(() if "--pool" in flags else ("killed", "overdue")))
         await case.event(fleet)
         await fleet.finish()
 

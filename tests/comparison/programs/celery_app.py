@@ -17,6 +17,10 @@ if IS_CONVERTED:
     import sybline.celery
 
     sybline.celery.setup(app)
+if os.environ["CONVERTED"] == "current":
+    import sybline.unknown_jobs
+
+    sybline.unknown_jobs.WAIT_MS = 1000
 app.conf.update(
     include=["celery_app"],
     result_extended=True,
@@ -155,6 +159,7 @@ def overdue():
 
 
 together, brief, long = task(name="together")(meet), task(name="brief")(work_briefly), task(name="long")(hold)
+interrupted, waiting, lapsed = task(name="interrupted")(hold), echo("waiting"), echo("lapsed", unique=True)
 
 if "once" in PACKAGES:
     from celery_once import QueueOnce

@@ -1,5 +1,6 @@
 """What a sender of the Celery application does. `send` takes the names of workloads, which yield their results."""
 
+import time
 from datetime import timedelta
 
 import celery_app as tasks
@@ -109,6 +110,33 @@ def killed():
 
 def overdue():
     yield tasks.overdue.delay()
+
+
+def unknown():
+    yield app.send_task("unknown")
+
+
+def lapsed():
+    tasks.lapsed.apply_async(countdown=1, expires=0.5)
+    return ()
+
+
+def interrupted():
+    yield tasks.interrupted.delay()
+
+
+def waiting():
+    yield from map(tasks.waiting.delay, range(3))
+
+
+def inspect_worker():
+    distant = tasks.waiting.apply_async(countdown=15)
+    _results.append(("waiting", distant))
+    time.sleep(3)  # Nothing tells that a worker does not get a task.
+    inspect = app.control.inspect(timeout=60, limit=1)
+    for state in ("active", "reserved", "scheduled"):
+        [found] = getattr(inspect, state)().values()
+        note(f"{state} tasks", len(found))
 
 
 def long():

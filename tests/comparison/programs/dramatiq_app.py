@@ -105,7 +105,7 @@ def throwing():
 
 
 @actor(time_limit=500)
-def interrupted():
+def slow():
     for _ in range(1000):
         time.sleep(0.1)
 

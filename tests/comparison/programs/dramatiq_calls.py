@@ -95,7 +95,7 @@ def expired():
 
 
 def overdue():
-    yield actors.interrupted.send()
+    yield actors.slow.send()
 
 
 def long():
