@@ -1,13 +1,23 @@
 """What a job framework needs from its broker, and the texts for when that is missing."""
 
+import logging
 import shlex
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any, Final
 
 from sybline import limits
-from sybline.amqp_codec.extensions import JOBS_CAPABILITY
+from sybline.amqp_codec.extensions import (
+    JOB_DEFAULTS_ARGUMENT,
+    JOB_HISTORY_ARGUMENT,
+    JOB_HISTORY_CAPABILITY,
+    JOBS_CAPABILITY,
+)
+from sybline.queue_options import BY_NAME
+from sybline.util.durations import write_duration
 
 TOO_OLD: Final = "this application needs Sybline 0.8.0 or later on all members; see `sybline members list`"
+log = logging.getLogger(__name__)
 
 
 class UnsupportedBrokerError(RuntimeError):
@@ -22,11 +32,39 @@ def check_amqp_server(properties: Mapping[str, Any]) -> None:
         raise UnsupportedBrokerError(TOO_OLD)
 
 
-def explain_missing_defaults(queue: str, vhost: str, error: BaseException) -> str:
+def read_history_ms(history: object) -> int | None:
+    """Return the retention that an application asks for with `history`, or raise ValueError."""
+    if history is None:
+        return None
+    option = BY_NAME["job_history_ms"]
+    history_ms = option.normalize(history) if isinstance(history, str | timedelta) or history == 0 else None
+    if not (isinstance(history_ms, int) and option.allows(history_ms)):
+        most = write_duration(limits.JOB_HISTORY_MS_MAX)
+        raise ValueError(
+            f'history must be a duration such as "7d" or a timedelta, of 1s to {most}, or 0; not {history!r}'
+        )
+    return history_ms
+
+
+def job_defaults_arguments(queue: str, history_ms: int | None, properties: Mapping[str, Any]) -> dict[str, object]:
+    """Return the arguments of the passive declaration that asks for the job defaults, given the server's properties."""
+    if history_ms and not properties["capabilities"].get(JOB_HISTORY_CAPABILITY):
+        warn_of_missing_history(queue)
+    return {JOB_DEFAULTS_ARGUMENT: True} | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
+
+
+def warn_of_missing_history(queue: str) -> None:
+    """Log that the cluster is too old for a job history. Jobs run without it."""
+    log.warning("The queue %s has no job history yet: upgrade all members to 0.9.0, and restart a worker", queue)
+
+
+def explain_missing_defaults(queue: str, vhost: str, error: BaseException, history_ms: int | None = None) -> str:
     """Return the warning of a worker that could not give a queue the job defaults."""
     command = ["sybline", "queues", "update", queue, "--job-defaults"]
     if f"'{(letters := queue + limits.DEAD_LETTER_SUFFIX)}' exists" in str(error):  # AMQP has no code for this reason.
         command[-1:] = "--dead-letter-routing-key", letters
+    if history_ms:
+        command += "--job-history", write_duration(history_ms)
     if vhost not in ("", "/"):
         command += "--vhost", vhost
     return (

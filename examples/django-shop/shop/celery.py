@@ -9,6 +9,6 @@ import sybline.celery
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 
 app = Celery("shop")
-sybline.celery.setup(app)
+sybline.celery.setup(app, history="7d")
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.autodiscover_tasks()

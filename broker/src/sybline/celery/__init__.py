@@ -10,6 +10,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from datetime import timedelta
+
     from sybline.celery.batch_report import BatchReport, BatchTask
     from sybline.job_support import UnsupportedBrokerError
 
@@ -29,17 +31,26 @@ def __getattr__(name: str) -> Any:
     return getattr(import_module(_MODULES[name]), name)
 
 
-def setup(app: Any) -> None:
+def setup(app: Any, *, history: "str | timedelta | int | None" = None) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
     Call it right after creating the application. It neither loads the settings nor connects.
 
+    Args:
+        app: The application.
+        history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
+
     Raises:
         RuntimeError: the application's tasks have already read its settings.
+        ValueError: `history` is no such duration.
     """
     from sybline.celery.application.installation import set_up
+    from sybline.job_support import read_history_ms
 
+    history_ms = read_history_ms(history)
     set_up(app)
+    if history_ms is not None:
+        app.sybline_history_ms = history_ms  # Only a worker's main process reads it, so it need not be pickled.
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from typing import Any, Final, Protocol
 from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
-from sybline.job_support import UnsupportedBrokerError, check_amqp_server
+from sybline.job_support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
 
@@ -20,7 +20,7 @@ class BrokerLink(Protocol):
     def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
         """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
 
-    def set_job_defaults(self, channel: Any, queue: str) -> None:
+    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
         """Give a queue the job defaults, or raise one of the transport's channel errors."""
 
     def set_error_text(self, message: Any, error: str) -> None:
@@ -66,8 +66,9 @@ class AmqpLink:
             handlers.discard(on_return)
         raise InconsistencyError(NO_QUEUE_TEXT)
 
-    def set_job_defaults(self, channel: Any, queue: str) -> None:
-        channel.queue_declare(queue, passive=True, arguments={extensions.JOB_DEFAULTS_ARGUMENT: True})
+    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
+        arguments = job_defaults_arguments(queue, history_ms, channel.connection.server_properties)
+        channel.queue_declare(queue, passive=True, arguments=arguments)
 
     def set_error_text(self, message: Any, error: str) -> None:
         arguments = extensions.error_arguments(message.delivery_tag, error)

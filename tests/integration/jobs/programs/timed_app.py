@@ -8,7 +8,7 @@ from celery import Celery
 import sybline.celery
 
 app = Celery("shop", broker=os.environ["BROKER_URL"])
-sybline.celery.setup(app)
+sybline.celery.setup(app, history="1d")
 app.conf.update(task_default_queue="jobs", worker_proc_alive_timeout=60)
 
 

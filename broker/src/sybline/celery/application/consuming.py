@@ -51,13 +51,14 @@ def _prepare_queue(consumer: Any, queue: Any) -> None:
     connection = consumer.connection
     if (link := link_of(connection)) is None or _is_temporary(queue):  # Each could leave a dead-letter queue behind.
         return
+    history_ms = getattr(consumer.app, "sybline_history_ms", None)
     with connection.channel() as channel:  # An error closes it.
         try:
-            link.set_job_defaults(channel, queue.name)
+            link.set_job_defaults(channel, queue.name, history_ms)
         except connection.connection_errors:
             raise
         except connection.channel_errors as error:
-            log.warning("%s", explain_missing_defaults(queue.name, connection.virtual_host or "", error))
+            log.warning("%s", explain_missing_defaults(queue.name, connection.virtual_host or "", error, history_ms))
 
 
 def _report_lost_connection(connection: Any) -> None:

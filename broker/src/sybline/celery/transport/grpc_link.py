@@ -6,7 +6,7 @@ from typing import Any, Final
 from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
 from sybline.client.declarations import JOBS_SINCE
-from sybline.job_support import TOO_OLD, UnsupportedBrokerError
+from sybline.job_support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
 from sybline.v1 import admin_pb2, queues_pb2
 
 _FREES_KEYS_SINCE: Final = 9  # A state version.
@@ -32,9 +32,12 @@ class GrpcLink:
         send()
         return bool(publisher.duplicates > before)
 
-    def set_job_defaults(self, channel: Any, queue: str) -> None:
+    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
         with channel.connection.shared.use_client() as broker:
-            call(broker, "Queues.ConfigureQueue", queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True))
+            request = queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True, default_job_history_ms=history_ms)
+            options = call(broker, "Queues.ConfigureQueue", request).queue.effective_options
+        if history_ms and not options.job_history_ms:
+            warn_of_missing_history(queue)
 
     def set_error_text(self, message: Any, error: str) -> None:
         if isinstance(lease := message.channel.unacked.get(message.delivery_tag), Lease):
