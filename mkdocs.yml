@@ -56,6 +56,7 @@ nav:
   - Background jobs:
       - Run Celery:
           - celery.md
+          - celery-batches.md
           - celery-from-redis.md
           - jobs.md
       - Limit it:

@@ -15,6 +15,7 @@ WAITED_HEADER: Final = "x-sybline-unknown-ms"  # The sum of the delays so far, w
 WAIT_MS: Final = 15 * 60_000
 DELAY_MS_MIN: Final = 1_000
 DELAY_MS_MAX: Final = 60_000
+HOLD_S: Final = 240.0  # For a job whose copy cannot be sent. Five such attempts outlast the wait of the copies.
 # These are true of one delivery or publish only. `CC` would route the copy to further queues.
 _NOT_COPIED: Final = {*SCHEDULE_HEADERS, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER, "CC"}
 

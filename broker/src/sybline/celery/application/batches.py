@@ -31,6 +31,10 @@ class Batch:
         self._pipeline = Pipeline(producer, timeout_s)
         self._open: dict[int, OutgoingTask] = {}
         self._unrevoked: deque[OutgoingTask] = deque()
+        self._is_amqp = isinstance(link_of(producer.connection), AmqpLink)
+        self._has_confirms = (
+            bool(producer.connection.transport_options.get("confirm_publish", True)) or not self._is_amqp
+        )
         self._error: BaseException | None = None
 
     def add(self, task: OutgoingTask, producer: Any) -> None:
@@ -50,13 +54,12 @@ class Batch:
             self.revoke_duplicates()
 
     def _can_pipeline(self, task: OutgoingTask) -> bool:
-        connection = self.producer.connection
         if any(task.call.get(name) not in (None, self.producer) for name in ("producer", "publisher", "connection")):
             return False
         headers = task.options["headers"]
         if sent_chord.get() is not None and (UNIQUE_KEY_HEADER in headers or "task" not in headers):
             return False  # It has a key already, or task protocol 1, so it cannot get a resend key.
-        return isinstance(link_of(connection), AmqpLink) and connection.transport_options.get("confirm_publish", True)
+        return self._is_amqp and self._has_confirms
 
     def _prepare(self, task: OutgoingTask) -> None:
         serialize(task)
@@ -96,7 +99,7 @@ class Batch:
     def _count(self, task: OutgoingTask) -> None:
         del self._open[task.position]
         if task.state == "stored":
-            self.report.stored += 1
+            self.report.stored += self._has_confirms
             return
         self.report.duplicates += 1
         self._unrevoked.append(task)

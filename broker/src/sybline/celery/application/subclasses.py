@@ -20,11 +20,13 @@ class Extension:
 
 def extend(target: Any, mixin: type[Extension]) -> Any:
     """Put a mixin before the class of an object, and return the object."""
-    if not isinstance(target, mixin):
-        target.__class__ = _subclass(mixin, target.__class__)
+    target.__class__ = subclass(mixin, target.__class__)
     return target
 
 
 @cache
-def _subclass(mixin: Any, base: Any) -> type:
+def subclass(mixin: Any, base: Any) -> Any:
+    """Return a class that has a mixin before `base`."""
+    if issubclass(base, mixin):
+        return base
     return type(base.__name__, (mixin, base), {"__module__": base.__module__})

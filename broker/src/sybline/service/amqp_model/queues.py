@@ -5,7 +5,12 @@ A declaration or binding that changes nothing is not written to the log, and any
 
 from sybline import limits
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import FREE_KEY_ARGUMENT, JOB_DEFAULTS_ARGUMENT, JOB_HISTORY_ARGUMENT
+from sybline.amqp_codec.extensions import (
+    COUNT_DELAYED_ARGUMENT,
+    FREE_KEY_ARGUMENT,
+    JOB_DEFAULTS_ARGUMENT,
+    JOB_HISTORY_ARGUMENT,
+)
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
@@ -92,7 +97,7 @@ class QueueMethods:
                 queue = self._find_queue(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
-                return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready + queue.retained, consumers)
+                return methods.QueueDeclareOk(name, 0 if queue is None else _count_messages(queue, method), consumers)
             if await self._create(name, method):
                 return methods.QueueDeclareOk(name, 0, 0)
 
@@ -228,3 +233,8 @@ class QueueMethods:
         if (queue := self._find_queue(name)) is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))
         return methods.QueueDeleteOk(0 if queue is None else queue.ready - queue.blocked + queue.retained)
+
+
+def _count_messages(queue: QueueStats, method: methods.QueueDeclare) -> int:
+    counts_delayed = method.passive and method.arguments.get(COUNT_DELAYED_ARGUMENT)
+    return queue.ready + queue.retained + (queue.scheduled + queue.delayed if counts_delayed else 0)

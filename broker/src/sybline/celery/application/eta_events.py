@@ -1,0 +1,31 @@
+"""Reports a task's eta in the event `task-received`. Celery omits it, because the task has waited in the broker."""
+
+from contextvars import ContextVar
+from typing import Any
+
+from celery import bootsteps, signals
+
+from sybline.celery.application.subclasses import Extension, subclass
+from sybline.celery.envelope import ETA_HEADER
+
+_received_eta: ContextVar[str | None] = ContextVar("received_eta", default=None)
+
+
+class EtaEvents(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
+    """Extends the class of a worker's event dispatcher."""
+
+    def __init__(self, consumer: Any, **options: Any) -> None:
+        super().__init__(consumer, **options)
+        consumer.app.events.Dispatcher = subclass(_Dispatcher, consumer.app.events.Dispatcher)
+        signals.task_received.connect(_note_eta)  # Celery sends it right before the event.
+
+
+def _note_eta(request: Any, **_: Any) -> None:
+    _received_eta.set(request.request_dict.get(ETA_HEADER))
+
+
+class _Dispatcher(Extension):
+    def send(self, type: str, *values: Any, **fields: Any) -> Any:  # noqa: A002 - Celery's name
+        if type == "task-received" and not fields.get("eta"):
+            fields["eta"] = _received_eta.get()
+        return self._inherited.send(type, *values, **fields)

@@ -1,0 +1,180 @@
+"""The broker class for dramatiq."""
+
+import logging
+import os
+import socket
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from dramatiq import MessageProxy
+from dramatiq.brokers.rabbitmq import RabbitmqBroker
+from dramatiq.common import q_name
+from dramatiq.errors import ConnectionClosed
+from dramatiq.results import Results
+from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
+
+from sybline.amqp_codec import extensions
+from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.dramatiq.consumer import JobConsumer
+from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
+from sybline.dramatiq.middleware import JobMiddleware
+from sybline.job_options import JobOptions
+from sybline.job_support import UnsupportedBrokerError, check_amqp_server, explain_missing_defaults
+
+
+@dataclass
+class _Publish:
+    headers: dict[str, Any]
+    delay_ms: int | None
+    is_duplicate: bool = False
+
+
+_ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
+_publish: ContextVar[_Publish | None] = ContextVar("publish", default=None)  # Of the message that this thread sends.
+log = logging.getLogger(__name__)
+
+
+class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not checked
+    """Replaces dramatiq's `RabbitmqBroker`, and takes the same arguments.
+
+    Args:
+        confirm_delivery: Whether a send waits until its message is stored.
+        send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
+    """
+
+    def __init__(self, *, confirm_delivery: bool = True, send_exceptions: bool = True, **options: Any) -> None:
+        super().__init__(confirm_delivery=confirm_delivery, **options)
+        self.send_exceptions = send_exceptions
+        self._job_options: dict[str, JobOptions] = {}
+        self.add_middleware(JobMiddleware())
+
+    def declare_actor(self, actor: Any) -> None:
+        self._job_options[actor.actor_name] = JobOptions(actor.actor_name, actor.fn, actor.options)
+        super().declare_actor(actor)
+
+    @property
+    def channel(self) -> Any:
+        channel = super().channel
+        if "basic_publish" not in vars(channel):  # dramatiq has no hook for headers.
+            try:
+                check_amqp_server(channel.connection._impl.server_properties)
+            except UnsupportedBrokerError:
+                del self.connection  # Only a new one learns that the upgrade has ended.
+                raise
+            channel.basic_publish = partial(_publish_with_headers, channel.basic_publish)
+        return channel
+
+    @channel.deleter
+    def channel(self) -> None:
+        RabbitmqBroker.channel.fdel(self)
+
+    def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
+        try:
+            return self._enqueue(message, delay)
+        except BaseException as error:
+            if continues_running_job(message):  # dramatiq would only log the error, and ack the running message.
+                running = running_message.get()
+                running.fail()
+                running.stuff_exception(running._exception or error)
+            raise
+
+    def _enqueue(self, message: Any, delay: int | None) -> Any:
+        headers = build_headers(message, self._job_options.get(message.actor_name), delay)
+        if UNIQUE_KEY_HEADER in headers and self.confirm_delivery:
+            headers[extensions.RETURN_DUPLICATE_HEADER] = True
+        if GROUP_HEADER in headers:
+            message = message.copy(options={"tenant": headers[GROUP_HEADER]})  # Actors do not see headers.
+        if not self.send_exceptions and "traceback" in message.options:
+            message = message.copy()
+            del message.options["traceback"]
+        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay))
+        try:
+            return super().enqueue(message)  # With the delay, it would use its delay queue.
+        finally:
+            _publish.reset(token)
+
+    def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
+        if signal == "enqueue" and (publish := _publish.get()) is not None:
+            args = args[0], publish.delay_ms
+        elif signal == "nack":
+            self._free_key_before_result(args[0])
+        super().emit_before(signal, *args, **kwargs)
+
+    def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
+        if signal == "enqueue" and (publish := _publish.get()) is not None:
+            super().emit_after(signal, args[0], publish.delay_ms)
+            if publish.is_duplicate:
+                self._record_as_skipped(args[0])
+            return
+        if signal in ("process_message", "skip_message") and kwargs.get("exception") is None:
+            self._free_key_before_result(args[0])
+        super().emit_after(signal, *args, **kwargs)
+
+    def _record_as_skipped(self, message: Any) -> None:
+        """Report a duplicate to django-dramatiq. To other middleware, this hook ends the running job."""
+        for middleware in self.middleware:
+            if any((each.__module__, each.__name__) == _ADMIN_MIDDLEWARE for each in type(middleware).__mro__):
+                middleware.after_skip_message(self, MessageProxy(message))
+
+    def _free_key_before_result(self, message: Any) -> None:
+        """Whoever reads a result may send the job again at once, before its ack has freed the key."""
+        headers = delivered_headers(message)
+        if headers.get(UNIQUE_UNTIL_HEADER) != "ack" or (key := headers.get(UNIQUE_KEY_HEADER)) is None:
+            return
+        if not any(isinstance(each, Results) and each._lookup_options(self, message)[0] for each in self.middleware):
+            return
+        for is_last in (False, True):  # The broker may have closed this thread's idle connection.
+            try:
+                arguments = {extensions.FREE_KEY_ARGUMENT: key}
+                self.channel.queue_declare(message.queue_name, passive=True, arguments=arguments)
+            except (AMQPError, OSError, UnsupportedBrokerError) as error:
+                del self.connection
+                if is_last:
+                    log.warning("The unique key %s stays taken until its message is acked: %r", key, error)
+            else:
+                return
+
+    def get_queue_message_counts(self, queue_name: str) -> tuple[int, int, int]:
+        """Return the numbers of ready, delayed and dead messages. `join` waits until the first two are 0."""
+        ready, delayed, dead = super().get_queue_message_counts(queue_name)
+        reply = self.channel.queue_declare(
+            queue_name, passive=True, arguments={extensions.COUNT_DELAYED_ARGUMENT: True}
+        )
+        return ready, delayed + max(0, reply.method.message_count - ready), dead
+
+    def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 5000) -> Any:
+        self._name_connections()
+        self.declare_queue(queue_name, ensure=True)
+        if queue_name == q_name(queue_name):  # A delay queue holds only the messages of earlier senders.
+            self._set_job_defaults(queue_name)
+        return JobConsumer(super().consume(queue_name, prefetch, timeout))
+
+    def _name_connections(self) -> None:
+        """Give this worker's later connections its name. The constructor may have run in another process."""
+        name = f"dramatiq-{os.getpid()}@{socket.gethostname()}"
+        for each in self.parameters if isinstance(self.parameters, list) else [self.parameters]:
+            each.client_properties = {"connection_name": name, **(each.client_properties or {})}
+
+    def _set_job_defaults(self, queue: str) -> None:
+        try:
+            self.channel.queue_declare(queue, passive=True, arguments={extensions.JOB_DEFAULTS_ARGUMENT: True})
+        except ChannelClosedByBroker as error:
+            log.warning("%s", explain_missing_defaults(queue, self.connection._impl.params.virtual_host, error))
+        except AMQPConnectionError as error:
+            raise ConnectionClosed(error) from None
+        finally:
+            del self.connection  # Nothing in this thread would send its heartbeats.
+
+
+def _publish_with_headers(basic_publish: Callable[..., None], *values: Any, **options: Any) -> None:
+    if (publish := _publish.get()) is not None and publish.headers:
+        options["properties"].headers = publish.headers
+    try:
+        basic_publish(*values, **options)
+    except UnroutableError as error:
+        if publish is None or error.messages[0].method.reply_text != extensions.DUPLICATE_TEXT:
+            raise
+        publish.is_duplicate = True

@@ -1,0 +1,96 @@
+"""Extends dramatiq's consumer: messages keep their headers, unknown actors return later, and nacks have error texts."""
+
+import logging
+from collections.abc import Iterator
+from copy import copy
+from functools import partial
+from typing import Any
+
+from dramatiq import Consumer
+from dramatiq.errors import ActorNotFound, ConnectionClosed
+from pika.exceptions import AMQPChannelError, AMQPConnectionError
+
+from sybline import unknown_jobs
+from sybline.amqp_codec import extensions
+from sybline.amqp_codec.properties import DELAY_HEADER
+from sybline.dramatiq.middleware import is_worker_consumer
+from sybline.util.error_texts import describe_error
+
+log = logging.getLogger(__name__)
+
+
+class JobConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
+    """Wraps the consumer of the broker's `consumer_class`, which an application may have replaced."""
+
+    def __init__(self, inner: Any) -> None:
+        self._inner = inner
+        self._delivery: Any = None  # The method, the properties and the body of the latest one.
+        self._copy_channel: Any = None
+        inner.iterator = self._record(inner.iterator)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def _record(self, deliveries: Iterator[Any]) -> Iterator[Any]:
+        for delivery in deliveries:
+            self._delivery = delivery
+            yield delivery
+
+    def __next__(self) -> Any:
+        if (message := next(self._inner)) is None:
+            return None
+        message.sybline_headers = self._delivery[1].headers or {}
+        # A program that only moves messages need not know their actors, and neither does a delay queue's consumer.
+        if is_worker_consumer.get() and message.options.get("eta") is None:
+            try:
+                self.broker.get_actor(message.actor_name)
+            except ActorNotFound as error:
+                return None if self._postpone(message, error) else message
+        return message
+
+    def _postpone(self, message: Any, error: Exception) -> bool:
+        """Let the message of an unknown actor return later. Return False if it has waited long enough."""
+        text = describe_error(error) if self.broker.send_exceptions else ""
+        if (headers := unknown_jobs.headers_of_copy(message.sybline_headers, text)) is None:
+            return False
+        try:
+            self._publish_copy(headers)
+        except AMQPConnectionError as lost:
+            raise ConnectionClosed(lost) from None
+        except AMQPChannelError as failure:
+            log.warning("The actor %s is unknown, and its message cannot be delayed: %r", message.actor_name, failure)
+            self.known_tags.remove(message._tag)
+            self.connection.call_later(unknown_jobs.HOLD_S, partial(self.channel.basic_nack, message._tag))
+        else:
+            delay_s = headers[DELAY_HEADER] / 1000
+            log.warning("The actor %s is unknown, so its message returns in %g s", message.actor_name, delay_s)
+            self.ack(message)
+        return True
+
+    def _publish_copy(self, headers: dict[str, Any]) -> None:
+        if self._copy_channel is None or not self._copy_channel.is_open:  # An error must not close the consumer's.
+            self._copy_channel = self.connection.channel()
+            self._copy_channel.confirm_delivery()
+        _, properties, body = self._delivery
+        properties = copy(properties)
+        properties.headers, properties.user_id = headers, None
+        self._copy_channel.basic_publish("", self.queue_name, body, properties, mandatory=True)
+
+    def ack(self, message: Any) -> None:
+        self._inner.ack(message)
+
+    def nack(self, message: Any) -> None:
+        if self.broker.send_exceptions and message._exception is not None and message._tag in self.known_tags:
+            arguments = extensions.error_arguments(message._tag, describe_error(message._exception))
+            declare = partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
+            try:
+                self.connection.add_callback_threadsafe(declare)
+            except AMQPConnectionError as error:
+                raise ConnectionClosed(error) from None
+        self._inner.nack(message)
+
+    def requeue(self, messages: Any) -> None:
+        self._inner.requeue(messages)
+
+    def close(self) -> None:
+        self._inner.close()

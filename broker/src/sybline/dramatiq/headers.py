@@ -1,0 +1,67 @@
+"""Builds the headers of a dramatiq message: its tenant, its unique key and its delay."""
+
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Final
+
+from sybline.amqp_codec.properties import (
+    DELAY_HEADER,
+    GROUP_HEADER,
+    UNIQUE_KEY_HEADER,
+    UNIQUE_REPLACE_HEADER,
+    UNIQUE_RETRY_HEADER,
+)
+from sybline.job_options import KEY_HEADERS, OPTION_NAMES, JobOptions, is_next_run, read_tenant, to_delay_ms
+
+# A message with one of these options continues a job, or other messages wait for it.
+_PART_OF_JOB: Final = ("retries", "pipe_target", "group_completion_uuid", "on_success")
+running_message: ContextVar[Any] = ContextVar("running_message", default=None)  # The one that this thread processes.
+
+
+def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) -> dict[str, Any]:
+    """Return a message's headers. `own` has the options of its actor, if this process has declared that."""
+    if misplaced := [name for name in OPTION_NAMES if name != "tenant" and name in message.options]:
+        raise TypeError(f"{message.actor_name}: {misplaced[0]} is an option of the actor, not of one message")
+    running = running_message.get()
+    delivered = delivered_headers(running)
+    is_retry = running is not None and running.message_id == message.message_id
+    is_part_of_job = any(map(message.options.get, _PART_OF_JOB)) or continues_running_job(message)
+    headers: dict[str, Any] = {}
+    # An old worker retries a message whose arguments only a newer one accepts.
+    with suppress(*([TypeError] if is_retry else [])):
+        if tenant := _tenant_of(message, own, running):
+            headers[GROUP_HEADER] = tenant
+        if own is not None:
+            build = own.debounce_headers if own.debounce_s and not is_part_of_job else own.unique_headers
+            headers |= build(message.args, message.kwargs, tenant)
+    if is_retry:  # With the key of a debounced job, a newer call replaces the retry.
+        headers |= {name: delivered[name] for name in KEY_HEADERS if name in delivered}
+    if UNIQUE_KEY_HEADER in headers and (is_part_of_job or is_next_run(headers[UNIQUE_KEY_HEADER], delivered)):
+        headers[UNIQUE_RETRY_HEADER] = True
+    if delay_ms:
+        headers[DELAY_HEADER] = to_delay_ms(message.actor_name, delay_ms / 1000)
+    elif delay_ms is None and own is not None and UNIQUE_REPLACE_HEADER in headers:
+        headers[DELAY_HEADER] = to_delay_ms(message.actor_name, own.debounce_s)
+    return headers
+
+
+def delivered_headers(message: Any) -> dict[str, Any]:
+    """Return the headers with which a message was delivered, or none if our consumer has not received it."""
+    return getattr(message, "sybline_headers", {})
+
+
+def continues_running_job(message: Any) -> bool:
+    """Return whether a message is the running one's retry, the next of its pipeline, or the callback of its group."""
+    if (running := running_message.get()) is None:
+        return False
+    successors = (running.options.get("pipe_target"), *running.options.get("group_completion_callbacks", ()))
+    return message.message_id in (running.message_id, *(each["message_id"] for each in successors if each))
+
+
+def _tenant_of(message: Any, own: JobOptions | None, running: Any) -> str:
+    if "tenant" in message.options:
+        return read_tenant(message.actor_name, message.options["tenant"])
+    inherited: str = "" if running is None else running.options.get("tenant", "")
+    if own is None:
+        return inherited
+    return own.tenant_of(message.args, message.kwargs) or (inherited if own.inherits_tenant else "")

@@ -1,0 +1,42 @@
+"""Tracks what each thread of a dramatiq worker is doing, and checks the jobs of a `StubBroker`."""
+
+from contextvars import ContextVar
+from typing import Any
+
+from dramatiq import Middleware
+from dramatiq.brokers.stub import StubBroker
+from dramatiq.middleware import MiddlewareError
+
+from sybline.dramatiq.headers import build_headers, running_message
+from sybline.job_options import OPTION_NAMES, JobOptions
+
+is_worker_consumer: ContextVar[bool] = ContextVar("is_worker_consumer", default=False)
+
+
+class _InvalidJobError(MiddlewareError, TypeError, ValueError):  # type: ignore[misc]  # dramatiq is not checked
+    """Stands for the errors of `SyblineBroker`. From a hook, dramatiq passes on only a `MiddlewareError`."""
+
+
+class JobMiddleware(Middleware):  # type: ignore[misc]  # dramatiq is not checked
+    """Declares the options of actors, and tracks the running message. In tests, add it to the `StubBroker`."""
+
+    actor_options = frozenset(OPTION_NAMES)
+
+    def before_enqueue(self, broker: Any, message: Any, delay: int | None) -> None:
+        if isinstance(broker, StubBroker):
+            actor = broker.actors.get(message.actor_name)
+            try:
+                build_headers(message, actor and JobOptions(actor.actor_name, actor.fn, actor.options), delay)
+            except (TypeError, ValueError) as error:
+                raise _InvalidJobError(str(error)) from error
+
+    def after_consumer_thread_boot(self, broker: Any, thread: Any) -> None:
+        is_worker_consumer.set(True)
+
+    def before_process_message(self, broker: Any, message: Any) -> None:
+        running_message.set(message)
+
+    def before_ack(self, broker: Any, message: Any) -> None:
+        running_message.set(None)
+
+    before_nack = before_ack

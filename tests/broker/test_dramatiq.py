@@ -1,0 +1,145 @@
+"""`SyblineBroker` with a worker in the test's own process. tests/integration/jobs has a real one."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+from unittest.mock import Mock
+
+import dramatiq
+import pytest
+from dramatiq.brokers.stub import StubBroker
+from dramatiq.errors import QueueJoinTimeout
+from dramatiq.middleware import Pipelines, Retries
+from dramatiq.results import Results
+from dramatiq.results.backends import StubBackend
+
+from sybline import unknown_jobs
+from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
+from sybline.v1 import queues_pb2 as pb
+from tests.support.admin_cli import ask
+from tests.support.amqp import Amqp, serving_amqp
+from tests.support.celery_apps import url_of
+from tests.support.python_client import connect
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.slow
+
+
+@asynccontextmanager
+async def serving(*middleware: Any, **options: Any) -> AsyncIterator[tuple[Amqp, Any]]:
+    async with serving_amqp() as amqp:
+        retries = Retries(min_backoff=600_000)
+        broker = SyblineBroker(url=url_of(amqp), middleware=[Pipelines(), retries, *middleware], **options)
+        await asyncio.to_thread(broker.declare_queue, "default", ensure=True)
+        try:
+            yield amqp, broker
+        finally:
+            await asyncio.to_thread(broker.close)
+
+
+async def work_until(broker: Any, condition: Any) -> None:
+    (worker := dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)).start()
+    try:
+        await wait_for(condition, what="the worker has done its part")
+    finally:
+        await asyncio.to_thread(worker.stop)
+
+
+def queue(amqp: Amqp, name: str = "default") -> Any:
+    return amqp.api.log.machine.queue(name)
+
+
+async def peek(amqp: Amqp, name: str = "default") -> Any:
+    return (await ask(amqp.api.address, "Queues.PeekMessages", pb.PeekMessagesRequest(name=name))).messages
+
+
+def fail(account, version=0):
+    raise LookupError("secret")
+
+
+@pytest.mark.parametrize("sends_exceptions", [True, False])
+async def test_job_whose_retry_a_full_queue_rejects_is_a_dead_letter(sends_exceptions: bool) -> None:
+    async with serving(send_exceptions=sends_exceptions) as (amqp, broker), connect(amqp.api) as admin:
+        await admin.update_queue("default", max_messages=1)
+        await asyncio.to_thread(dramatiq.actor(fail, broker=broker).send, "acme")
+        await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
+        [dead] = await peek(amqp, "default.XQ")
+        assert ("secret" in dead.error, "in fail" in str(dead.frames)) == (sends_exceptions,) * 2
+
+
+async def test_old_worker_retries_a_message_with_a_new_argument() -> None:
+    async with serving() as (amqp, broker):
+        await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {"full": True}, {}))
+        dramatiq.actor(fail, broker=broker, unique=True, tenant="account")
+        await work_until(broker, lambda: queue(amqp).scheduled)
+
+
+@pytest.mark.parametrize("sends_exceptions", [True, False])
+async def test_newer_call_replaces_the_retry_of_a_debounced_job(sends_exceptions: bool) -> None:
+    async with serving(send_exceptions=sends_exceptions) as (amqp, broker):
+        actor = dramatiq.actor(fail, broker=broker, unique="account", debounce=600)
+        await asyncio.to_thread(actor.send_with_options, args=("acme", 1), delay=0)
+        await work_until(broker, lambda: queue(amqp).scheduled and not queue(amqp).leased)
+        assert ["secret" in str(each) for each in await peek(amqp)] == [sends_exceptions]
+        await asyncio.to_thread(actor.send, "acme", 2)
+        assert [dramatiq.Message.decode(each.body).args for each in await peek(amqp)] == [("acme", 2)]
+
+
+async def test_unknown_actor_returns_with_its_error_until_its_time_is_over(monkeypatch) -> None:
+    monkeypatch.setattr(unknown_jobs, "DELAY_MS_MIN", 60_000)
+    monkeypatch.setattr(unknown_jobs, "WAIT_MS", 60_000)
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "new", (), {}, {"tenant": "acme"}))
+        await work_until(broker, lambda: queue(amqp).scheduled and not queue(amqp).leased)
+        [waiting] = await peek(amqp)
+        assert (waiting.group, "ActorNotFound: new" in waiting.error) == ("acme", True)
+        await admin.run_now("default", job="new")
+        await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
+
+
+async def test_hooks_and_join_know_delays_and_duplicates() -> None:
+    hooks = {"__module__": "django_dramatiq.middleware", "after_enqueue": Mock(), "after_skip_message": Mock()}
+    admin: Any = type("AdminMiddleware", (dramatiq.Middleware,), hooks)()
+    tenants = iter("aba")
+    async with serving(admin) as (_, broker):
+        actor = dramatiq.actor(fail, broker=broker, unique=True, tenant=lambda account: next(tenants))
+        sent = [await asyncio.to_thread(actor.send_with_options, args=(1,), delay=600_000) for _ in range(3)]
+        assert [each.args[2] for each in admin.after_enqueue.mock_calls] == [600_000] * 3
+        assert [each.args[1].message_id for each in admin.after_skip_message.mock_calls] == [sent[2].message_id]
+        assert await asyncio.to_thread(broker.get_queue_message_counts, "default") == (0, 2, 0)
+        with pytest.raises(QueueJoinTimeout):
+            await asyncio.to_thread(broker.join, "default", min_successes=1, timeout=200)
+
+
+async def test_named_worker_frees_the_key_before_it_stores_the_result() -> None:
+    workers = []
+
+    async def call_again() -> None:
+        workers.extend(each.worker for each in await peek(amqp))
+        await loop.run_in_executor(None, lambda: actor.send_with_options(delay=600_000))
+
+    loop, backend = asyncio.get_running_loop(), StubBackend()
+    backend.store_result = lambda *_: asyncio.run_coroutine_threadsafe(call_again(), loop).result()
+    async with serving(Results(backend=backend, store_results=True)) as (amqp, broker):
+        actor = dramatiq.actor(lambda: 1, actor_name="sync", broker=broker, unique=True)
+        await asyncio.to_thread(actor.send)
+        await work_until(broker, lambda: workers and not queue(amqp).leased)
+        assert queue(amqp).scheduled == 1
+        assert workers[0].startswith(f"dramatiq-{os.getpid()}@")
+
+
+async def test_sender_keeps_no_connection_from_before_an_upgrade() -> None:
+    async with serving_amqp(version=7) as amqp:
+        broker = SyblineBroker(url=url_of(amqp))
+        with pytest.raises(UnsupportedBrokerError):
+            await asyncio.to_thread(dramatiq.actor(fail, broker=broker).send, "acme")
+        assert not broker.connections
+
+
+def test_stub_broker_rejects_what_production_rejects() -> None:
+    actor = dramatiq.actor(fail, broker=StubBroker(middleware=[JobMiddleware()]), tenant="account")
+    actor.send("acme")
+    with pytest.raises(TypeError, match="a tenant must be"):
+        actor.send({"id": 7})
