@@ -20,7 +20,7 @@ Queues:
   ListGroups: "`queues show orders`"
   PurgeMatching: "`queues purge orders --group acme --yes`"
   RunMatching: "`queues run-now orders --group acme --yes`"
-  CancelByKey: "see [changing a job](../delayed-messages.md#changing-a-waiting-job)"
+  CancelByKey: "see [changing a job](../unique-jobs.md#changing-a-waiting-job)"
   FreeKey: "`queues free-key orders booking-7`"
   ListJobFigures: "`queues jobs`"
   FindJobRuns: "`queues history`"

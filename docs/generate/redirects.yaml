@@ -14,6 +14,7 @@ adr/0054-slow-disks.md:
 amqp.md:
   headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
+  debouncing: unique-jobs.md#debouncing
   differences-from-rabbitmq: reference/celery.md#differences-from-rabbitmq
   sending-tasks: reference/celery.md#sending-tasks
   delivery-guarantees: reference/celery.md#delivery-guarantees

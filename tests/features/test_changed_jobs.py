@@ -1,4 +1,4 @@
-"""Replace, cancel and run-now, as in docs/delayed-messages.md. tests/flow_control compares them with a model."""
+"""Replace, cancel and run-now, as in docs/unique-jobs.md. tests/flow_control compares them with a model."""
 
 import grpc
 import pytest
