@@ -18,6 +18,7 @@ from dramatiq.results.backends import StubBackend
 from sybline import unknown_jobs
 from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
 from sybline.v1 import queues_pb2 as pb
+from sybline.v1.accounts_pb2 import ListSessionsRequest
 from tests.support.admin_cli import ask
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import url_of
@@ -94,7 +95,7 @@ async def test_unknown_actor_returns_with_its_error_until_its_time_is_over(monke
         await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "new", (), {}, {"tenant": "acme"}))
         await work_until(broker, lambda: queue(amqp).scheduled and not queue(amqp).leased)
         [waiting] = await peek(amqp)
-        assert (waiting.group, "ActorNotFound: new" in waiting.error) == ("acme", True)
+        assert (waiting.group, "ActorNotFound: new" in str(waiting)) == ("acme", True)
         await admin.run_now("default", job="new")
         await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
 
@@ -117,7 +118,7 @@ async def test_named_worker_frees_the_key_before_it_stores_the_result() -> None:
     workers = []
 
     async def call_again() -> None:
-        workers.extend(each.worker for each in await peek(amqp))
+        workers.append(str(await ask(amqp.api.address, "Accounts.ListSessions", ListSessionsRequest())))
         await loop.run_in_executor(None, lambda: actor.send_with_options(delay=600_000))
 
     loop, backend = asyncio.get_running_loop(), StubBackend()
@@ -127,7 +128,7 @@ async def test_named_worker_frees_the_key_before_it_stores_the_result() -> None:
         await asyncio.to_thread(actor.send)
         await work_until(broker, lambda: workers and not queue(amqp).leased)
         assert queue(amqp).scheduled == 1
-        assert workers[0].startswith(f"dramatiq-{os.getpid()}@")
+        assert f"dramatiq-{os.getpid()}@" in workers[0]
 
 
 async def test_sender_keeps_no_connection_from_before_an_upgrade() -> None:

@@ -14,7 +14,7 @@ from celery.app.amqp import AMQP
 from celery.app.trace import build_tracer
 from kombu import Exchange, Queue
 
-from sybline.celery.application.eta_events import EtaEvents
+from sybline.celery.application.eta_events import report_etas
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, take_headers, url_of
 
@@ -200,12 +200,13 @@ async def test_countdown_of_a_quorum_queue_waits_in_that_queue() -> None:
 
 
 def test_event_of_a_received_task_has_the_eta_that_the_broker_has_waited_for(app) -> None:
-    EtaEvents(consumer := Mock(app=app, disable_rate_limits=True, task_buckets={}))
+    report_etas(app)
+    consumer = Mock(app=app, disable_rate_limits=True, task_buckets={})
     (task := app.task(sync, shared=False)).apply_async([1], headers={"x-sybline-eta": "2027-01-01T00:00:00+00:00"})
     consumer.controller.state.revoked = ()
     with app.connection() as connection:
         consumer.event_dispatcher = app.events.Dispatcher(connection)
-        consumer.event_dispatcher.publish = publish = Mock()
+        consumer.event_dispatcher.producer.publish = publish = Mock()
         message = connection.default_channel.basic_get(app.conf.task_default_queue, no_ack=True)
         task.start_strategy(app, consumer, task_reserved=Mock())(message, None, Mock(), Mock(), [])
-    assert publish.call_args.args[1]["eta"] == "2027-01-01T00:00:00+00:00"
+    assert publish.call_args.args[0]["eta"] == "2027-01-01T00:00:00+00:00"

@@ -3,21 +3,18 @@
 from contextvars import ContextVar
 from typing import Any
 
-from celery import bootsteps, signals
+from celery import signals
 
-from sybline.celery.application.subclasses import Extension, subclass
 from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.mixins import Extension, with_mixin
 
 _received_eta: ContextVar[str | None] = ContextVar("received_eta", default=None)
 
 
-class EtaEvents(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
-    """Extends the class of a worker's event dispatcher."""
-
-    def __init__(self, consumer: Any, **options: Any) -> None:
-        super().__init__(consumer, **options)
-        consumer.app.events.Dispatcher = subclass(_Dispatcher, consumer.app.events.Dispatcher)
-        signals.task_received.connect(_note_eta)  # Celery sends it right before the event.
+def report_etas(app: Any) -> None:
+    """Extend the event dispatcher of a starting worker."""
+    app.events.Dispatcher = with_mixin(app.events.Dispatcher, _Dispatcher)
+    signals.task_received.connect(_note_eta)  # Celery sends it right before the event.
 
 
 def _note_eta(request: Any, **_: Any) -> None:

@@ -9,6 +9,7 @@ from celery import Celery, bootsteps, signals
 from sybline.celery import patches
 from sybline.celery.application import defaults, result_keys
 from sybline.celery.application.calls import wrap_calls
+from sybline.celery.application.eta_events import report_etas
 from sybline.celery.application.sending import extend_sending, has_setup
 from sybline.celery.application.task_options import options_of
 from sybline.celery.events import EventBatching
@@ -57,6 +58,7 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         for task in worker.app.tasks.values():
             options_of(task)
         _name_connections(worker.app.conf, worker.hostname)
+        report_etas(worker.app)
         worker.prefetch_multiplier = defaults.choose_multiplier(worker, options.get("prefetch_multiplier"))
         worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
         worker.app.steps["consumer"].add(JobQueues)

@@ -18,10 +18,10 @@ from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_KEY_HEADER
 from sybline.celery.application.batches import find_batch, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.subclasses import Extension, extend
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
 from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.mixins import Extension, extend
 from sybline.celery.send_hook import send_hook
 from sybline.schedule_headers import SCHEDULE_HEADER
 

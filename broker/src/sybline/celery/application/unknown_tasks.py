@@ -15,8 +15,8 @@ from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import AmqpLink, BrokerLink
+from sybline.unknown_jobs import HOLD_S
 
-HOLD_S: Final = 240.0  # For a task whose copy cannot be sent. Five such attempts outlast the wait of the copies.
 _PAUSE_S: Final = 30.0  # After a failed copy, none is tried for this long, because the worker's loop waits for each.
 _PROPERTIES: Final = ("correlation_id", "reply_to", "priority", "delivery_mode", "message_id", "timestamp", "type")
 log = logging.getLogger(__name__)
