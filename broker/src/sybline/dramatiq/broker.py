@@ -6,6 +6,7 @@ import socket
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
@@ -22,7 +23,13 @@ from sybline.dramatiq.consumer import JobConsumer
 from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
 from sybline.dramatiq.middleware import JobMiddleware
 from sybline.job_options import JobOptions
-from sybline.job_support import UnsupportedBrokerError, check_amqp_server, explain_missing_defaults
+from sybline.job_support import (
+    UnsupportedBrokerError,
+    check_amqp_server,
+    explain_missing_defaults,
+    job_defaults_arguments,
+    read_history_ms,
+)
 
 
 @dataclass
@@ -43,9 +50,18 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     Args:
         confirm_delivery: Whether a send waits until its message is stored.
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
+        history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
     """
 
-    def __init__(self, *, confirm_delivery: bool = True, send_exceptions: bool = True, **options: Any) -> None:
+    def __init__(
+        self,
+        *,
+        confirm_delivery: bool = True,
+        send_exceptions: bool = True,
+        history: str | timedelta | int | None = None,
+        **options: Any,
+    ) -> None:
+        self._history_ms = read_history_ms(history)
         super().__init__(confirm_delivery=confirm_delivery, **options)
         self.send_exceptions = send_exceptions
         self._job_options: dict[str, JobOptions] = {}
@@ -160,9 +176,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def _set_job_defaults(self, queue: str) -> None:
         try:
-            self.channel.queue_declare(queue, passive=True, arguments={extensions.JOB_DEFAULTS_ARGUMENT: True})
+            arguments = job_defaults_arguments(queue, self._history_ms, self.connection._impl.server_properties)
+            self.channel.queue_declare(queue, passive=True, arguments=arguments)
         except ChannelClosedByBroker as error:
-            log.warning("%s", explain_missing_defaults(queue, self.connection._impl.params.virtual_host, error))
+            vhost = self.connection._impl.params.virtual_host
+            log.warning("%s", explain_missing_defaults(queue, vhost, error, self._history_ms))
         except AMQPConnectionError as error:
             raise ConnectionClosed(error) from None
         finally:
