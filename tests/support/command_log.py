@@ -506,6 +506,10 @@ class CommandLog:
             rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))
             if rng.random() < 0.3:
                 rule |= occurrence(self._machine.now_ms - rng.choice((2_000, 9_000)), self._machine.now_ms)
+                if self._machine.version >= versions.SCHEDULE_CLAIMS:
+                    claim = {"due": 0, "claim": rule["x-sybline-due"], "outcome": rng.choice(("", "", "missed"))}
+                    step = rng.choice((claim, {"part": rng.randrange(3)})) | {"scheduler": rng.choice("ab")}
+                    rule |= {f"x-sybline-{key}": str(value) for key, value in step.items()}
             elif rng.random() < 0.15:
                 return ChangeSchedule(caller, queue, "nightly", rng.choice(("pause", "resume", "forget")))
         sets = [header_set({"x-deduplication-header": key, **rule}) for key in keys]

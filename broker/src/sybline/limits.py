@@ -88,6 +88,7 @@ SCHEDULES_MAX: Final = 50_000  # The most schedules of periodic jobs in all queu
 SCHEDULE_NAME_BYTES_MAX: Final = 255  # The longest name of a schedule.
 SCHEDULE_EARLY_MS_MAX: Final = 1_000  # An occurrence that is due later than this from now is rejected.
 SCHEDULE_LATE_MS_MAX: Final = 60_000  # A schedule is overdue this long after its next time.
+SCHEDULE_CLAIM_MS: Final = 20_000  # A claim on an occurrence expires this long after its scheduler's last publish.
 ENDED_SCHEDULE_KEPT_MS: Final = 86_400_000  # A schedule without a next time is kept for at least this long.
 
 # --- Finding messages ---

@@ -1,6 +1,6 @@
 """The headers with which a publish names an occurrence of a periodic job (F-25). Times are Unix milliseconds."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 SCHEDULE_HEADER: Final = "x-sybline-schedule"
 DUE_HEADER: Final = "x-sybline-due"  # With 0, the publish only announces the next time.
@@ -8,7 +8,29 @@ NEXT_HEADER: Final = "x-sybline-next"
 CATCH_UP_HEADER: Final = "x-sybline-catch-up"  # The occurrence is from before the scheduler's start.
 CLOCK_HEADER: Final = "x-sybline-clock"
 LAST_RUN_HEADER: Final = "x-sybline-last-run"  # The publish fails if the schedule has another one.
-SCHEDULE_HEADERS: Final = (SCHEDULE_HEADER, DUE_HEADER, NEXT_HEADER, CATCH_UP_HEADER, CLOCK_HEADER, LAST_RUN_HEADER)
-# AMQP's errors have only a text, so schedulers read the time that follows these words.
+OCCURRENCE_HEADERS: Final = (SCHEDULE_HEADER, DUE_HEADER, NEXT_HEADER, CATCH_UP_HEADER, CLOCK_HEADER, LAST_RUN_HEADER)
+
+# Claims (F-26). These headers mean nothing without those above, which are all that a worker of 0.8.0 removes.
+SCHEDULER_HEADER: Final = "x-sybline-scheduler"  # The id of a scheduler that claims its occurrences.
+CLAIM_HEADER: Final = "x-sybline-claim"  # The due time that it claims. 0 is always denied, and so reads the schedule.
+OUTCOME_HEADER: Final = "x-sybline-outcome"  # It ends the claim.
+PART_HEADER: Final = "x-sybline-part"  # It numbers the messages of one occurrence, from 1.
+JOB_HEADER: Final = "x-sybline-job"
+SCHEDULE_HEADERS: Final = (*OCCURRENCE_HEADERS, SCHEDULER_HEADER, CLAIM_HEADER, OUTCOME_HEADER, PART_HEADER, JOB_HEADER)
+CLAIM_DENIED: Final = "CLAIM_DENIED"  # The reason over gRPC, and the reply text of the basic.return over AMQP.
+
+# Before state version 9, an error has only a text. Schedulers of 0.8.0 read the time that follows these words.
 CLUSTER_TIME_TEXT: Final = "the cluster's time is "
 LAST_RUN_TEXT: Final = "the last run was at "
+
+
+class ScheduleState(NamedTuple):
+    """The fields of a denied claim. Replies store them in this order. A flag is 0 or 1, and a missing time is 0."""
+
+    due_ms: int = 0  # Of the latest occurrence that was accepted.
+    next_ms: int = 0
+    claimed_ms: int = 0  # The occurrence whose claim has no outcome yet.
+    claim_end_ms: int = 0  # When the latest claim expires, or got its outcome.
+    paused: int = 0
+    sent_unclaimed: int = 0  # A scheduler without claims has used the schedule.
+    clock_ms: int = 0  # The cluster's time, only if the scheduler's is wrong.

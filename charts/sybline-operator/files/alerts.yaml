@@ -181,6 +181,19 @@ groups:
         annotations:
           summary: "The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is overdue"
           runbook_url: docs/periodic-jobs.md#an-overdue-schedule
+      - alert: SyblineScheduleSkipping
+        expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_skipped_in_a_row) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} skips its runs"
+          runbook_url: docs/periodic-jobs.md#a-skipping-schedule
+      - alert: SyblineScheduleMissed
+        expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_missed_seconds) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has missed a run"
+          runbook_url: docs/periodic-jobs.md#a-missed-run
       - alert: SyblineQueueRejectsPublishes
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
         labels: {severity: warning}

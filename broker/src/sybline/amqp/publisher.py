@@ -20,16 +20,17 @@ from sybline.amqp.context import Client
 from sybline.amqp.intake import InputBackpressure
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import DUPLICATE_TEXT, RETURN_DUPLICATE_HEADER
-from sybline.amqp_codec.fields import decode_table
+from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
-from sybline.amqp_codec.properties import split_properties
+from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
 from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
 from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
+from sybline.schedule_headers import CLAIM_DENIED, ScheduleState
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueRun
 from sybline.state_machine.metadata.header_values import has_cc_keys
@@ -309,16 +310,21 @@ class AmqpPublisher:
             if message.target.method.mandatory and origin.is_open:
                 self._send_basic_return(message, "NO_ROUTE")
             origin.confirm(message.tag)
+        elif rejected.reason is Reason.CLAIM_DENIED:  # It is routine, and a channel's error would have no fields.
+            if origin.is_open:
+                fields = encode_table(dict(zip(ScheduleState._fields, rejected.values, strict=True)))
+                self._send_basic_return(message, CLAIM_DENIED, join_properties({"headers": fields}))
+            origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
             origin.nack(message.tag)
         else:
             origin.close_with_error(rejected)
 
-    def _send_basic_return(self, message: PendingPublish, text: str) -> None:
+    def _send_basic_return(self, message: PendingPublish, text: str, properties: bytes = b"") -> None:
         wire, published = self._client.wire, message.target.method
         method = encode_method(methods.BasicReturn(_NO_ROUTE, text, published.exchange, published.routing_key))
         chunks: list[bytes | memoryview] = []
-        properties = read_properties(message.headers)
+        properties = properties or read_properties(message.headers)
         append_message(chunks, message.origin.number, method, properties, message.body, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))
 

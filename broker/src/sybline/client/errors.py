@@ -1,6 +1,7 @@
 """The client's exceptions. Each says whether the call may be retried."""
 
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Any, Final
 
 import grpc
@@ -44,7 +45,13 @@ def _unpickle_error(kind: type[BrokerError], args: tuple[object, ...]) -> Broker
 
 
 class PublishError(BrokerError):
-    """The broker rejected a message, for instance because its queue is full. It is not stored."""
+    """The broker rejected a message, for instance because its queue is full. It is not stored.
+
+    Attributes:
+        metadata: Machine-readable details, for some reasons.
+    """
+
+    metadata: Mapping[str, str] = MappingProxyType({})
 
 
 class BatchPublishError(BrokerError):

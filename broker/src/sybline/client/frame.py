@@ -56,6 +56,12 @@ class Skipped(tuple[str, ...]):
 Confirm: TypeAlias = "asyncio.Future[Skipped | None]"
 
 
+def _to_error(refusal: pb.PublishRefusal) -> PublishError:
+    error = PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
+    error.metadata = dict(refusal.metadata)
+    return error
+
+
 class Frame:
     """A batch of messages that is sent as one request.
 
@@ -228,7 +234,7 @@ class Frame:
     def _read_errors(self, refusals: Sequence[pb.PublishRefusal]) -> dict[int, PublishError]:
         optional = set(self._non_mandatory_indexes())
         return {
-            index: PublishError(refusal.text, refusal.reason, retryable=refusal.retry_after_ms > 0)
+            index: _to_error(refusal)
             for refusal in refusals
             for index in self._to_message_indexes(refusal)
             if not (index in optional and refusal.reason in NO_ROUTE)

@@ -137,6 +137,8 @@ def audit_change(
         changed |= structs.asdict(command.settings if isinstance(command, commands.PutVhost) else command.policy)
     if isinstance(command, commands.SetPermissions | commands.SetTopicPermissions):
         changed["permissions"] = command.expressions and structs.asdict(command.expressions)
+    if isinstance(command, commands.ChangeSchedule):
+        changed["change"] = command.change
     if identities := getattr(command, "identities", ()):
         changed["identities"] = list(map(structs.asdict, identities))
     outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}

@@ -25,6 +25,7 @@ from sybline.errors import (
 from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.schedule_headers import (
     CLUSTER_TIME_TEXT,
+    ScheduleState,
     LAST_RUN_TEXT,
 )
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
@@ -336,6 +337,12 @@ def _template_mapper(code: str, template: str) -> _Mapper:
     return lambda rejected: call_error(code, template, rejected.subject, *rejected.values, reason=rejected.reason.name)
 
 
+def _claim_denied_error(rejected: Rejected) -> CallError:
+    text = "the claim on the schedule {} is denied; the error's metadata has the schedule's state"
+    fields = dict(zip(ScheduleState._fields, rejected.values, strict=True))
+    return call_error("FAILED_PRECONDITION", text, rejected.subject, reason=rejected.reason.name, metadata=fields)
+
+
 def _permission_denied_error(rejected: Rejected) -> CallError:
     action = str(rejected.values[0]) if rejected.values else ""
     match rejected.values[1:]:
@@ -393,6 +400,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.WRONG_LAST_RUN: _template_mapper(
         "FAILED_PRECONDITION", LAST_RUN_TEXT + "{1} ms, not {2}: decide again whether the schedule {0} is due"
     ),
+    Reason.CLAIM_DENIED: _claim_denied_error,
     Reason.SCHEDULE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue {0} has no schedule {1}"),
     Reason.HOLDING_QUEUE: _template_mapper(
         "FAILED_PRECONDITION",

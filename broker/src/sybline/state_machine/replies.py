@@ -92,6 +92,7 @@ class Reason(StrEnum):
     WRONG_CLOCK = "wrong_clock"  # (schedule; values: the cluster's time, the scheduler's time)
     WRONG_LAST_RUN = "wrong_last_run"  # (schedule; values: the stored time, the scheduler's)
     SCHEDULE_NOT_FOUND = "schedule_not_found"  # (queue; values: schedule)
+    CLAIM_DENIED = "claim_denied"  # (schedule; values: a `ScheduleState`) from state version 9 on
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

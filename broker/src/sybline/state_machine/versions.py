@@ -133,6 +133,7 @@ KEYS_FREED_BEFORE_RESULTS: Final = 9  # A worker can free the key of an unacked 
 # --- release 0.9.0 ---
 INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for the denied one.
 JOB_HISTORY: Final = 9  # A queue can keep a record of each finished run.
+SCHEDULE_CLAIMS: Final = 9  # A scheduler can claim an occurrence, and a schedule records skips and misses (F-26).
 
 
 def unsupported_version_message(version: int) -> str:

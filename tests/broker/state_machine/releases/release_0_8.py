@@ -11,3 +11,14 @@ def dead_letter_queue_has_neither_the_denies_nor_the_later_access_list_of_its_so
     log.do(c.SetQueueAccess(log.root, "salaries", (), ("root",)))
     log.do(c.CreateRole(log.root, "most", "{}", (c.Permission("GetMessages", ("*",), ("salaries",)),)))
     assert log.fetch(log.user("reader", "most"), "salaries-dlq") == []
+from tests.broker.state_machine.releases.script import before
+from tests.support.schedules import occurrence
+
+
+@before("SCHEDULE_CLAIMS")
+def occurrence_has_one_message_whatever_its_part(log):
+    log.queue("q")
+    due_ms = log.now_ms
+    for part in "12":
+        log.send("q", headers=occurrence(due_ms) | {"x-sybline-scheduler": "a", "x-sybline-part": part})
+    assert len(log.ids("q")) == 1

@@ -79,4 +79,8 @@ def _describe(queue: str, name: str, row: Schedule, now_ms: int) -> pb.Schedule:
         gaps=row.gaps,
         overdue_ms=row.overdue_ms(now_ms),
         paused=row.paused,
+        status=row.status(now_ms),
+        skipped_in_a_row=row.skipped_in_a_row,
+        missed_at_ms=row.missed_ms,
+        job=row.job,
     )

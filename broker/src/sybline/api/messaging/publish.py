@@ -323,4 +323,5 @@ def _rejection_to_proto(rejected: RejectedMessages) -> pb.PublishRefusal:
         reason=why.reason,
         text=why.text,
         retry_after_ms=round((why.retry_after_s or 0.0) * 1000),
+        metadata=why.metadata,
     )

@@ -9,23 +9,24 @@ from sybline.cli.commands.removals import delete_if_exists, describe_current_vho
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.client.listing import list_all
+from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 SCHEDULES: Final = CommandGroup("""\
 examples:
-  sybline schedules list                      show the last and the next run of each periodic job
+  sybline schedules list                      show the status and the next run of each periodic job
   sybline schedules pause reports nightly     skip the runs of nightly in the queue reports
   sybline schedules forget reports nightly    after it was removed from the code
 
 Schedulers such as Celery's beat create the schedules. More: docs/periodic-jobs.md
 """)
 _NAMES: Final = argument("name", metavar="QUEUE"), argument("schedule", metavar="SCHEDULE")
-_HEAD: Final = ("QUEUE", "SCHEDULE", "LAST RUN", "NEXT RUN", "RUNS", "SKIPPED", "GAPS", "STATUS")
+_HEAD: Final = ("QUEUE", "SCHEDULE", "LAST SENT", "NEXT RUN", "RUNS", "SKIPPED", "GAPS", "STATUS")
 
 
 @SCHEDULES.command(
     "list",
-    "list the periodic jobs, with their last and next runs",
+    "list the periodic jobs, with their status, when they were last sent, and their next runs",
     argument("name", nargs="?", default="", metavar="QUEUE", help="list only those of this queue"),
 )
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -50,6 +51,10 @@ def _status(schedule: pb.Schedule) -> str:
         return "paused"
     if schedule.overdue_ms:
         return f"overdue by {format_duration(schedule.overdue_ms)}"
+    if schedule.missed_at_ms:
+        return f"missed {_format_time(schedule.missed_at_ms)}"
+    if schedule.skipped_in_a_row:
+        return f"skipping ({schedule.skipped_in_a_row:,} in a row)"
     return "on time" if schedule.next_run_at_ms else "no next run"
 
 
@@ -58,7 +63,7 @@ async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
     return await _configure(client, arguments, "is paused; its runs are skipped", paused=True)
 
 
-@SCHEDULES.command("resume", "end the pause of a periodic job", *_NAMES)
+@SCHEDULES.command("resume", "end the pause of a periodic job, or clear its status skipping or missed", *_NAMES)
 async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
     return await _configure(client, arguments, "runs again at its next time", paused=False)
 
@@ -66,7 +71,7 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _configure(client: MemberClient, arguments: Namespace, result: str, *, paused: bool) -> CommandResult:
     request = pb.ConfigureScheduleRequest(name=arguments.name, schedule=arguments.schedule, paused=paused)
     response = await client.call_version_gated("Queues.ConfigureSchedule", request)
-    return CommandResult(response, f"schedule {request.schedule} {result}")
+    return CommandResult(response, escape_controls(f"schedule {request.schedule} {result}"))
 
 
 @SCHEDULES.command("forget", "delete the record of a periodic job that no scheduler sends any more", *_NAMES)
@@ -74,4 +79,4 @@ async def _forget(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ForgetScheduleRequest(name=arguments.name, schedule=arguments.schedule)
     done = f"schedule {request.schedule} is forgotten; a scheduler that still has it adds it again"
     missing = f"queue {request.name} has no schedule {request.schedule} in {describe_current_vhost(client)}"
-    return await delete_if_exists(client, "Queues.ForgetSchedule", request, done=done, missing=missing)
+    return await delete_if_exists(client, "Queues.ForgetSchedule", request, done=escape_controls(done), missing=escape_controls(missing))

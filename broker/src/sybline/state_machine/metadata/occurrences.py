@@ -12,10 +12,11 @@ from sybline.schedule_headers import (
     LAST_RUN_HEADER,
     NEXT_HEADER,
     SCHEDULE_HEADER,
-    SCHEDULE_HEADERS,
+    CLAIM_HEADER, JOB_HEADER, OCCURRENCE_HEADERS, OUTCOME_HEADER, PART_HEADER, SCHEDULER_HEADER,
 )
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder
 from sybline.state_machine.metadata.unique_rules import as_text, read_flag
+from sybline.util.text import cut_to_bytes
 
 SCHEDULE_NAME: Final = SCHEDULE_HEADER.encode()
 # Both headers' names contain this, so that one search of each message rules out both on the fast path.
@@ -23,6 +24,9 @@ KEY_OR_SCHEDULE_HINT: Final = b"edu"
 assert all(KEY_OR_SCHEDULE_HINT in name for name in (UNIQUE_KEY_NAME, SCHEDULE_NAME))
 _PREFIX: Final = b"x-sybline-"
 _TIME: Final = re.compile("(?!.{10}$)[0-9]{1,14}")  # Seconds have ten digits, and microseconds sixteen.
+_PART: Final = re.compile("[0-9]{1,9}")
+_SCHEDULER_BYTES_MAX: Final = 64
+_OUTCOMES: Final = ("sent", "skipped", "missed")
 
 
 class Occurrence(NamedTuple):
@@ -34,6 +38,11 @@ class Occurrence(NamedTuple):
     clock_ms: int
     is_catch_up: bool
     last_ms: int
+    scheduler: str = ""
+    claim_ms: int | None = None
+    outcome: str = ""
+    part: int = 0
+    job: str = ""
 
 
 def has_keys_or_schedules(sets: Iterable[bytes]) -> bool:
@@ -42,7 +51,7 @@ def has_keys_or_schedules(sets: Iterable[bytes]) -> bool:
     return joined.find(UNIQUE_KEY_NAME) >= 0 or joined.find(SCHEDULE_NAME) >= 0
 
 
-def read_occurrence(stored: bytes) -> Occurrence | None:
+def read_occurrence(stored: bytes, *, with_claims: bool = False) -> Occurrence | None:
     """Return the occurrence that a header set names, or None."""
     if stored.find(SCHEDULE_NAME) < 0:
         return None
@@ -50,7 +59,7 @@ def read_occurrence(stored: bytes) -> Occurrence | None:
     try:
         # A retry or a republished dead letter has copied its job's headers. `retries` is Celery's counter.
         is_copy = as_text(find("retries")) not in ("", "0") or find("x-death")
-        return None if is_copy else parse_occurrence(find)
+        return None if is_copy else parse_occurrence(find, with_claims=with_claims)
     except ValueError:  # Adapters reject such headers.
         return None
 
@@ -61,9 +70,9 @@ def check_schedule_headers(stored: bytes) -> None:
         parse_occurrence(header_finder(stored))
 
 
-def parse_occurrence(find: Callable[[str], object]) -> Occurrence | None:
+def parse_occurrence(find: Callable[[str], object], *, with_claims: bool = True) -> Occurrence | None:
     """Build an occurrence from the headers that `find` returns. Raise ValueError, which quotes no value."""
-    if all(find(each) is None for each in SCHEDULE_HEADERS):
+    if all(find(each) is None for each in OCCURRENCE_HEADERS):
         return None
     name = as_text(find(SCHEDULE_HEADER))
     if not 0 < len(name.encode()) <= limits.SCHEDULE_NAME_BYTES_MAX:
@@ -74,7 +83,25 @@ def parse_occurrence(find: Callable[[str], object]) -> Occurrence | None:
     last_ms = _read_time(find, LAST_RUN_HEADER)
     if 0 < due_ms <= last_ms:
         raise ValueError(f"invalid header {LAST_RUN_HEADER}: it must be earlier than {DUE_HEADER}")
-    return Occurrence(name, due_ms, next_ms, _read_time(find, CLOCK_HEADER), read_flag(find, CATCH_UP_HEADER), last_ms)
+    sent = Occurrence(name, due_ms, next_ms, _read_time(find, CLOCK_HEADER), read_flag(find, CATCH_UP_HEADER), last_ms)
+    return _add_claim(sent, find) if with_claims else sent
+
+
+def _add_claim(sent: Occurrence, find: Callable[[str], object]) -> Occurrence:
+    scheduler, outcome = as_text(find(SCHEDULER_HEADER)), as_text(find(OUTCOME_HEADER))
+    claim_ms = None if find(CLAIM_HEADER) is None else _read_time(find, CLAIM_HEADER)
+    if len(scheduler.encode()) > _SCHEDULER_BYTES_MAX:
+        raise ValueError(f"invalid header {SCHEDULER_HEADER}: it must have at most {_SCHEDULER_BYTES_MAX} bytes")
+    if claim_ms is not None and (sent.due_ms or not scheduler):
+        raise ValueError(f"invalid header {CLAIM_HEADER}: it needs {SCHEDULER_HEADER}, and 0 in {DUE_HEADER}")
+    if claim_ms and 0 < sent.next_ms <= claim_ms:
+        raise ValueError(f"invalid header {NEXT_HEADER}: it must be later than {CLAIM_HEADER}")
+    if outcome and not (outcome in _OUTCOMES and claim_ms):
+        raise ValueError(f"invalid header {OUTCOME_HEADER}: it needs a claim, and one of {', '.join(_OUTCOMES)}")
+    if not _PART.fullmatch(part := as_text(find(PART_HEADER)) or "0"):
+        raise ValueError(f"invalid header {PART_HEADER}: it must be a whole number of up to nine digits")
+    job = cut_to_bytes(as_text(find(JOB_HEADER) or find("task")), limits.SCHEDULE_NAME_BYTES_MAX)
+    return sent._replace(scheduler=scheduler, claim_ms=claim_ms, outcome=outcome, part=int(part), job=job)
 
 
 def _read_time(find: Callable[[str], object], name: str, default: str = "0") -> int:

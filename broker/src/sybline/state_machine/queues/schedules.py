@@ -65,7 +65,7 @@ def decide_change_schedule(state: State, meta: Meta, command: ChangeSchedule) ->
         if command.change == "forget":
             _remove(state, queue, command.name)
         else:
-            put(state, queue, command.name, replace(row, paused=command.change == "pause"))
+            put(state, queue, command.name, replace(row.without_warnings(), paused=command.change == "pause"))
         return Done()
 
     return change

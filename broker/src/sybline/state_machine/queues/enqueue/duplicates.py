@@ -28,6 +28,8 @@ from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.state import State
 
 Routes: TypeAlias = Mapping[int, tuple[Queue, ...]]  # By key number.
+# Whether each queue has stored messages, or only dropped them as duplicates. A full one that skips them is missing.
+Outcomes: TypeAlias = dict[Queue, bool]
 _ROWS_PER_RUN: Final = 16  # This many neighbours that each get a row for one key cost about as much as one run.
 
 
@@ -162,15 +164,23 @@ class DuplicateFilter:
             first += part.run.count
 
     def _store_part(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> None:
+        self._store_unique(part, first, queues, writer)
+
+    def _store_unique(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> Outcomes:
+        outcomes: Outcomes = {}
         cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
         rules = ((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
         if (route := self._delayed.get(part.run.key_number)) is not None:
             rules = ((count, rule and route.extend(rule)) for count, rule in rules)
         cutter.read_keys(rules)
         while cutter.start < part.run.count:
-            self._store(cutter.cut_next(), queues, writer)
+            stretch = cutter.cut_next()
+            if stretch.queues is not queues:
+                outcomes = {each: False for each in queues if each not in stretch.queues} | outcomes
+            outcomes |= dict.fromkeys(self._store(stretch, queues, writer), True)
+        return outcomes
 
-    def _store(self, stretch: _Stretch, routed: tuple[Queue, ...], writer: PublishWriter) -> None:
+    def _store(self, stretch: _Stretch, routed: tuple[Queue, ...], writer: PublishWriter) -> list[Queue]:
         number, fits = stretch.part.run.key_number, stretch.part.run.count
         if not writer.is_rest_rejected(number):
             before = writer.stored.get(number, 0)
@@ -183,21 +193,21 @@ class DuplicateFilter:
                         add_count(queue.counters.refused, uniqueness.DUPLICATE, fits)
                         self._report_duplicates(number, queue, before, fits)
         if stretch.replaced and number in self._delayed:
-            self._replace_along_route(stretch, writer)
-        else:
-            writer.store(*stretch)
+            return self._replace_along_route(stretch, writer)
+        return writer.store(*stretch)
 
-    def _replace_along_route(self, stretch: _Stretch, writer: PublishWriter) -> None:
+    def _replace_along_route(self, stretch: _Stretch, writer: PublishWriter) -> list[Queue]:
         """Also delete the job on the other side of a delayed exchange, if no queue misses its replacement."""
         number, (_, _, rule) = stretch.part.run.key_number, next(iter(stretch.unique_keys.values()))
         before = {each: each.read_only_counters.published for each in self._routes[number]}
-        writer.store(*stretch)
+        takers = writer.store(*stretch)
         if all(each.read_only_counters.published > count for each, count in before.items()):
             for queue in self._other_queues(number):
                 waiting = waiting_jobs.find_waiting(queue, rule)
                 waiting_jobs.delete_waiting(self._state, queue, waiting, removal.REPLACED)
                 if queue.unique is not None:
                     queue.unique.end_windows(rule.digest)
+        return takers
 
     def _check_permission(self, stretch: _Stretch) -> KeyRejected | None:
         """A replacement needs the permission to delete even if nothing waits, so that a missing one shows at once."""

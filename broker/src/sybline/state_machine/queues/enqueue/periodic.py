@@ -1,16 +1,17 @@
-"""Stores each occurrence of a periodic job once, however many schedulers send it (F-25)."""
+"""Stores each occurrence of a periodic job once (F-25), and lets one scheduler claim it first (F-26)."""
 
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from sybline import limits
+from sybline.schedule_headers import ScheduleState
 from sybline.state_machine import versions
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.occurrences import SCHEDULE_NAME, Occurrence, read_occurrence
-from sybline.state_machine.queues import schedules, uniqueness
-from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Routes
+from sybline.state_machine.queues import schedules
+from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Outcomes, Routes
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
@@ -37,9 +38,14 @@ def find_filter(
     return DuplicateFilter.of(state, command, destinations, routes)
 
 
-def _count_outcomes(queue: Queue) -> tuple[int, int]:
-    counters = queue.read_only_counters
-    return counters.published, counters.refused.get(uniqueness.DUPLICATE, 0)
+def _check_claimed_room(rows: Mapping[Queue, Schedule]) -> Rejected | None:
+    """Reject a claim if no queue has room, so that the application's code does not run in vain."""
+    if any(each.has_room(1) or each.options.overflow == "drop_oldest" for each in rows):
+        return None
+    queue = next(iter(rows))
+    if queue.free_capacity(0):
+        return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (queue.config.max_bytes, queue.usage[1], 1))
+    return Rejected(Reason.QUEUE_FULL, queue.name, (queue.config.size, queue.usage[0], 1))
 
 
 class OccurrenceFilter(DuplicateFilter):
@@ -47,7 +53,8 @@ class OccurrenceFilter(DuplicateFilter):
 
     def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
         super().__init__(state, command, destinations, routes)
-        self._occurrences = {stored: read_occurrence(stored) for stored in command.headers.sets}
+        self._has_claims = state.version >= versions.SCHEDULE_CLAIMS
+        self._occurrences = {each: read_occurrence(each, with_claims=self._has_claims) for each in command.headers.sets}
         self._now_ms = state.calendar.wall_ms_at(state.now_ms)
 
     def _is_read_by(self, queues: object) -> bool:
@@ -57,7 +64,7 @@ class OccurrenceFilter(DuplicateFilter):
         at = 0
         for messages, stored in self._rows.header_runs(first, part.run.count):
             if (sent := self._occurrences[stored]) is None:
-                super()._store_part(part.cut(at, at + messages), first + at, queues, writer)
+                self._store_unique(part.cut(at, at + messages), first + at, queues, writer)
             else:
                 self._store_occurrence(sent, part.cut(at, at + 1), first + at, queues, writer)
                 if messages > 1:  # They repeat the first, or are rejected or skipped with it.
@@ -70,23 +77,28 @@ class OccurrenceFilter(DuplicateFilter):
         number, now_ms = part.run.key_number, self._now_ms
         before = writer.stored.get(number, 0)
         names = {each: self._name_in(each, sent.name, number) for each in queues}
-        if not writer.is_rest_rejected(number) and (
-            why := self._check_clock(sent) or self._check_last_run(sent, names) or self._make_rows_fit(names)
-        ):
+        if not writer.is_rest_rejected(number) and (why := self._check(sent, names) or self._make_rows_fit(names)):
             writer.rejections[number] = KeyRejected(number, why, before)
-        rows = {each: (schedules.find(each, names[each]) or Schedule()).without_future(now_ms) for each in queues}
-        takers = {
-            each: _count_outcomes(each) for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused
-        }
-        super()._store_part(part, first, tuple(takers), writer)
+        rows = self._read_rows(names)
+        takers = dict.fromkeys(each for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused)
+        store = self._store_unique if self._has_claims else self._store_as_version_8
+        outcomes = store(part, first, tuple(takers), writer)
         if writer.stored[number] == before:  # It is rejected, and its scheduler sends it again.
             return
         for queue, row in rows.items():
             if queue not in takers:
                 self._report_duplicates(number, queue, before, part.run.count)
             # A schedule that depends on its last run has no next time, so only its announcements keep it.
-            if (changed := self._row_after(sent, queue, row, takers.get(queue))) != row or sent.last_ms:
+            if (changed := self._row_after(sent, row, is_stored=outcomes.get(queue))) != row or sent.last_ms:
                 schedules.put(self._state, queue, names[queue], replace(changed, changed_ms=now_ms))
+
+    def _store_as_version_8(
+        self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter
+    ) -> Outcomes:
+        """That version also counts a run if a queue gets a dead letter that the message pushes out of another."""
+        before = {each: each.read_only_counters.published for each in queues}
+        outcomes = self._store_unique(part, first, queues, writer)
+        return outcomes | {each: True for each in queues if each.read_only_counters.published > before[each]}
 
     def _name_in(self, queue: Queue, name: str, number: int) -> str:
         """Return the name of a schedule's row. Routes share a holding queue, and must not share its schedules."""
@@ -95,29 +107,54 @@ class OccurrenceFilter(DuplicateFilter):
         suffix = "@" + digest_of_key(self._delayed[number].scope + name.encode())[:8].hex()
         return cut_to_bytes(name, limits.SCHEDULE_NAME_BYTES_MAX - len(suffix)) + suffix
 
-    def _row_after(self, sent: Occurrence, queue: Queue, row: Schedule, counts: tuple[int, int] | None) -> Schedule:
-        """`counts` has the queue's `_count_outcomes` from before the message, if it was offered that."""
-        if not row.accepts(sent, self._now_ms):
-            return row.after_dropped(sent, self._now_ms)
-        if counts == _count_outcomes(queue):  # A full queue has skipped it, and takes the next attempt.
-            return row
-        return row.after_accepted(sent, "run" if counts and counts[0] < _count_outcomes(queue)[0] else "skipped")
+    def _read_rows(self, names: Mapping[Queue, str]) -> dict[Queue, Schedule]:
+        new = Schedule(is_always_claimed=self._has_claims)
+        return {each: (schedules.find(each, name) or new).without_future(self._now_ms) for each, name in names.items()}
+
+    def _row_after(self, sent: Occurrence, row: Schedule, *, is_stored: bool | None) -> Schedule:
+        if sent.claim_ms:
+            changed = row.after_claim(sent, self._now_ms)
+        elif not row.accepts(sent, self._now_ms):
+            changed = row.after_dropped(sent, self._now_ms)
+        elif is_stored is None and not row.paused:  # A full queue has skipped it, and takes the next attempt.
+            changed = row
+        else:
+            changed = row.after_accepted(sent, "sent" if is_stored else "skipped")
+        if not self._has_claims:
+            return changed.as_version_8()
+        # A publish that brings no time creates no row.
+        return changed.after_publish(sent, self._now_ms) if row.changed_ms or changed != row else row
+
+    def _check(self, sent: Occurrence, names: Mapping[Queue, str]) -> Rejected | None:
+        """A scheduler with claims gets the schedule's state as fields, unless the publish has a message."""
+        rows, wrong_clock = self._read_rows(names), self._check_clock(sent)
+        if sent.due_ms or not (sent.scheduler and rows):
+            return wrong_clock or self._check_last_run(sent, rows)
+        is_paused = all(each.paused for each in rows.values())
+        is_claim = sent.claim_ms is not None and not sent.outcome
+        is_denied = not sent.outcome and any(0 < sent.last_ms < each.due_ms for each in rows.values())
+        if is_claim:
+            is_denied |= is_paused or not all(each.grants(sent, self._now_ms) for each in rows.values())
+        if not (is_denied or wrong_clock):
+            return _check_claimed_room(rows) if is_claim else None
+        state = ScheduleState(*map(max, ScheduleState(), *(each.describe() for each in rows.values())))
+        state = state._replace(paused=int(is_paused), clock_ms=self._now_ms if wrong_clock else 0)
+        return Rejected(Reason.CLAIM_DENIED, sent.name, tuple(state))
 
     def _check_clock(self, sent: Occurrence) -> Rejected | None:
         """A stored time from the future would silence the schedule, and a slow clock would repeat old occurrences."""
         now_ms, clock_ms = self._now_ms, sent.clock_ms or self._now_ms
         is_near = now_ms - limits.SCHEDULE_LATE_MS_MAX <= clock_ms <= now_ms + limits.CLOCK_SKEW_MS_MAX
-        if is_near and max(sent.due_ms, sent.last_ms) <= now_ms + limits.SCHEDULE_EARLY_MS_MAX:
+        if is_near and max(sent.due_ms, sent.last_ms, sent.claim_ms or 0) <= now_ms + limits.SCHEDULE_EARLY_MS_MAX:
             return None
         return Rejected(Reason.WRONG_CLOCK, sent.name, (now_ms, sent.clock_ms or sent.due_ms or sent.last_ms))
 
-    def _check_last_run(self, sent: Occurrence, names: Mapping[Queue, str]) -> Rejected | None:
+    def _check_last_run(self, sent: Occurrence, rows: Mapping[Queue, Schedule]) -> Rejected | None:
         """Of the schedulers that decide on a run after the same last one, only the first succeeds."""
         if not sent.last_ms:
             return None
-        rows = filter(None, (schedules.find(each, name) for each, name in names.items()))
-        stored_ms = max((each.without_future(self._now_ms).due_ms for each in rows), default=0)
-        if stored_ms in (0, sent.last_ms):
+        stored_ms = max((each.due_ms for each in rows.values()), default=0)
+        if stored_ms in (0, sent.last_ms) or (sent.part and stored_ms == sent.due_ms):
             return None
         return Rejected(Reason.WRONG_LAST_RUN, sent.name, (stored_ms, sent.last_ms))
 

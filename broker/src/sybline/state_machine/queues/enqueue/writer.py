@@ -79,8 +79,9 @@ class PublishWriter:
         queues: Iterable[Queue],
         unique_keys: uniqueness.KeyedMessages | None = None,
         replaced: Mapping[Queue, list[MessageRange]] | None = None,
-    ) -> None:
-        """Store the next part in these queues. Each that takes it deletes its messages in `replaced`."""
+    ) -> list[Queue]:
+        """Store the next part in these queues. Return those that take any of it; they delete their `replaced`."""
+        takers = []
         number, messages = part.run.key_number, part.run.count
         before, most_taken = self.stored.get(number, 0), 0
         if number in self.rejections:
@@ -94,11 +95,13 @@ class PublishWriter:
             if unique_keys:
                 uniqueness.take_keys(self._state, queue, self._position, taken, unique_keys)
             self._append(queue, part, taken)
+            takers.append(queue)
             if most_taken:  # Each queue takes the leading messages, so these are in an earlier one too.
                 self._state.count_copies(self._vhost.number, min(taken, most_taken))
             most_taken = max(most_taken, taken)
         self.stored[number] = before + messages
         self._position += part.run.count
+        return takers
 
     def _count_taken(
         self, queue: Queue, part: SameKeyMessages, before: int, messages: int, replaced: list[MessageRange] | None
