@@ -386,6 +386,20 @@ async def test_stream_page_charts_retained_messages_and_reader_rates(page: Page,
     await expect(page.locator(".readers tbody td").nth(3)).to_have_text("2.0")
 
 
+async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_failures(page: Page, amqp: Amqp) -> None:
+    channel, now_ms = await amqp.channel(), amqp.api.log.now_ms()
+    await channel.call("queue.declare", queue="reports", durable=True)
+    skipped = occurrence(0, now_ms + 600_000, scheduler="a", claim=now_ms, outcome="skipped", job="shop.report")
+    channel.publish("reports", b"", headers=skipped)
+    await page.set_viewport_size({"width": 375, "height": 700})
+    await log_in(page)
+    await page.get_by_role("link", name="Skipping (1 in a row)").click()
+    row = page.get_by_role("row").filter(has_text="nightly")
+    await expect(row.get_by_text("Skipping (1 in a row)")).to_be_visible()
+    await row.get_by_role("link", name="Failed").click()
+    await expect(page).to_have_url(re.compile(r"job.*shop\.report.*failed"))
+
+
 async def test_schedules_page_shows_an_overdue_job_and_pauses_resumes_and_forgets_it(page: Page, amqp: Amqp) -> None:
     channel, now_ms = await amqp.channel(), amqp.api.log.now_ms()
     await channel.call("queue.declare", queue="reports", durable=True)

@@ -5,6 +5,7 @@ import { depthChart, flowChart, sparkline } from "./chart.js";
 import { age, bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
+import { troubledSchedules } from "./schedules.js";
 import { vhostSummary } from "./vhosts.js";
 
 /** Describe a member's state in one line. */
@@ -36,10 +37,12 @@ export function overviewPage(main) {
   const flow = flowChart(),
     depth = depthChart("Ready and blocked in all queues"),
     vhosts = vhostSummary(),
+    schedules = troubledSchedules(),
     title = h("h2");
   main.append(
     banner,
     h("section.card.list", title, todo),
+    schedules.section,
     h("div.charts", flow.figure, depth.figure),
     vhosts.section,
     membersTitle,
@@ -75,6 +78,7 @@ export function overviewPage(main) {
   }
 
   const stops = [
+    schedules.stop,
     watch(
       () => fetchData("members"),
       (data) => {

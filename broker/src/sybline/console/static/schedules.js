@@ -1,15 +1,17 @@
 // The schedules page: the periodic jobs of one virtual host, or of all.
-import { pathOf } from "./address.js";
+import { link, pathOf } from "./address.js";
 import { call, can, listAll, listInVhosts, vhostOf } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, count, h, put, setText, table } from "./dom.js";
 import { watch } from "./live.js";
+import { pathOfWideSearch, term } from "./scan.js";
 
 const SHOWN_MAX = 500;
+const OVERVIEW_MAX = 5;
 const COLUMNS = {
   Schedule: "",
   Queue: "wide",
-  "Last run": "wide",
+  "Last sent": "wide",
   "Next run": "wide",
   Runs: "n wide",
   Skipped: "n wide",
@@ -40,16 +42,28 @@ function actionButton(action, { queue, name, vhost }) {
   return button(action, open);
 }
 
-function status({ paused, overdue_ms: overdue, next_run_at_ms: next }) {
-  if (paused) return "Paused";
-  if (Number(overdue)) return h("strong", `Overdue by ${age(overdue / 1000)}`);
-  return Number(next) ? "On time" : "No next run";
+/** Return what is wrong with a schedule, or "". */
+function troubleOf({ paused, overdue_ms: overdue, missed_at_ms: missed, skipped_in_a_row: skipped }) {
+  if (paused) return "";
+  if (Number(overdue)) return `Overdue by ${age(overdue / 1000)}`;
+  if (Number(missed)) return `Missed ${TIME.format(Number(missed))}`;
+  return Number(skipped) ? `Skipping (${count(Number(skipped))} in a row)` : "";
 }
+
+function status(schedule) {
+  if (troubleOf(schedule)) return h("strong", troubleOf(schedule));
+  if (schedule.paused) return "Paused";
+  return Number(schedule.next_run_at_ms) ? "On time" : "No next run";
+}
+
+// Any queue may hold its dead letters.
+const failuresLink = ({ job, vhost }) =>
+  h("a", { href: pathOfWideSearch(`${job ? `${term("job", job)} ` : ""}state:failed`, vhost) }, "Failed");
 
 const drawRow = (each) =>
   h(
     "tr",
-    h("td.text", each.name, h("small.in", vhostOf(each))),
+    h("td.text", each.name, h("small.in", vhostOf(each)), h("div.links", failuresLink(each))),
     h("td.text.wide", h("a", { href: pathOf(each.queue, each.vhost) }, each.queue)),
     [each.last_run_at_ms, each.next_run_at_ms].map((ms) => h("td.wide", Number(ms) ? TIME.format(Number(ms)) : "–")),
     [each.runs, each.skipped, each.gaps].map((number) => h("td.n.wide", count(Number(number)))),
@@ -62,13 +76,33 @@ const drawRow = (each) =>
 
 async function listSchedules() {
   const schedules = await listInVhosts((vhost) => listAll("Queues/ListSchedules", "schedules", {}, vhost));
-  schedules.sort((a, b) => b.overdue_ms - a.overdue_ms);
+  schedules.sort((a, b) => b.overdue_ms - a.overdue_ms || !troubleOf(a) - !troubleOf(b));
   return { schedules, total: schedules.length };
 }
 
 function describeTotal(total) {
   if (total > SHOWN_MAX) return `${SHOWN_MAX} of ${count(total)} are shown. sybline schedules list prints all.`;
   return total ? "" : "There are no schedules. They appear when a scheduler such as Celery's beat sends periodic jobs.";
+}
+
+/** Return the overview's section of the schedules in trouble, and the function that stops its updates. */
+export function troubledSchedules() {
+  const title = h("h2"),
+    list = h("ul.todo"),
+    section = h("section.card.list", { hidden: true }, title, list);
+  function drawTrouble(each) {
+    const name = h("b", each.name, h("small.in", vhostOf(each))),
+      place = h("span", `${troubleOf(each)}, in the queue ${each.queue}.`);
+    return h("li", h("a", { href: link("schedules") }, name, h("span.warn", each.status || "overdue"), place));
+  }
+  function draw({ schedules }) {
+    const troubled = schedules.filter(troubleOf);
+    section.hidden = !troubled.length;
+    setText(title, `${count(troubled.length)} ${troubled.length === 1 ? "schedule needs" : "schedules need"} attention`);
+    put(list, troubled.slice(0, OVERVIEW_MAX).map(drawTrouble));
+  }
+  // The overview's other sections report a cluster that does not respond.
+  return { section, stop: watch(listSchedules, draw, { still: list, failed: () => {} }) };
 }
 
 export function schedulesPage(main) {
