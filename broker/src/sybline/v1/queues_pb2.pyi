@@ -1007,7 +1007,7 @@ class RedriveMatchingResponse(_message.Message):
     def __init__(self, moved: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
 
 class Schedule(_message.Message):
-    __slots__ = ("queue", "name", "last_run_at_ms", "next_run_at_ms", "runs", "skipped", "gaps", "overdue_ms", "paused")
+    __slots__ = ("queue", "name", "last_run_at_ms", "next_run_at_ms", "runs", "skipped", "gaps", "overdue_ms", "paused", "status", "skipped_in_a_row", "missed_at_ms", "job")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     LAST_RUN_AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -1017,6 +1017,10 @@ class Schedule(_message.Message):
     GAPS_FIELD_NUMBER: _ClassVar[int]
     OVERDUE_MS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_IN_A_ROW_FIELD_NUMBER: _ClassVar[int]
+    MISSED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    JOB_FIELD_NUMBER: _ClassVar[int]
     queue: str
     name: str
     last_run_at_ms: int
@@ -1026,7 +1030,11 @@ class Schedule(_message.Message):
     gaps: int
     overdue_ms: int
     paused: bool
-    def __init__(self, queue: _Optional[str] = ..., name: _Optional[str] = ..., last_run_at_ms: _Optional[int] = ..., next_run_at_ms: _Optional[int] = ..., runs: _Optional[int] = ..., skipped: _Optional[int] = ..., gaps: _Optional[int] = ..., overdue_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
+    status: str
+    skipped_in_a_row: int
+    missed_at_ms: int
+    job: str
+    def __init__(self, queue: _Optional[str] = ..., name: _Optional[str] = ..., last_run_at_ms: _Optional[int] = ..., next_run_at_ms: _Optional[int] = ..., runs: _Optional[int] = ..., skipped: _Optional[int] = ..., gaps: _Optional[int] = ..., overdue_ms: _Optional[int] = ..., paused: _Optional[bool] = ..., status: _Optional[str] = ..., skipped_in_a_row: _Optional[int] = ..., missed_at_ms: _Optional[int] = ..., job: _Optional[str] = ...) -> None: ...
 
 class ListJobFiguresRequest(_message.Message):
     __slots__ = ("name", "with_minutes", "with_warnings")

@@ -93,20 +93,29 @@ class PublishSkip(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class PublishRefusal(_message.Message):
-    __slots__ = ("sequence", "count", "code", "reason", "text", "retry_after_ms")
+    __slots__ = ("sequence", "count", "code", "reason", "text", "retry_after_ms", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     count: int
     code: str
     reason: str
     text: str
     retry_after_ms: int
-    def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    metadata: _containers.ScalarMap[str, str]
+    def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
     __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription", "priority", "stream", "resume", "consumer_timeout_ms", "return_errors", "reject_errors")
