@@ -136,7 +136,7 @@ lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions t
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 	$(COMPILE) --extra celery --extra dramatiq --group comparison pyproject.toml -o requirements/comparison/base.txt
-	for group in celery-5.{3..6} celery-batches sentry-2.53; do \
+	for group in celery-5.{3..6} celery-batches sentry-2.53 time-machine; do \
 	  $(COMPILE) --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
 
 unit: sync  ## tests without processes: unit, property, replay, simulation

@@ -32,6 +32,7 @@ OPTIONAL_IMPORTS = (
     ("sybline.cli.connection", "sybline.config.tls_settings"),
     ("sybline.cli.output", "yaml"),
     ("sybline.celery.beat.django_beat", "django"),  # Only if the scheduler is django-celery-beat's.
+    ("sybline.celery.beat.django_beat", "django_celery_beat"),
 )
 
 

@@ -10,6 +10,7 @@ from itertools import pairwise
 import pytest
 
 from sybline.v1.queues_pb2 import ListSchedulesRequest
+from tests.support import releases
 from tests.support.admin_cli import ask
 from tests.support.beats import beside_cluster
 from tests.support.waiting import HANG_S, wait_for, wall_clock_s
@@ -79,10 +80,10 @@ async def wait_for_overtaken(beats, *periods_s):
     )
 
 
-def read_enabled_of_those_that_ran(path):
+def read_enabled_of_changed_rows(path):
     with closing(sqlite3.connect(path, timeout=HANG_S)) as database:
-        ran = database.execute("SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL")
-        return dict(ran)
+        query = "SELECT name, enabled FROM django_celery_beat_periodictask WHERE last_run_at NOT NULL OR NOT enabled"
+        return dict(database.execute(query))
 
 
 async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_are_killed(tmp_path):
@@ -112,14 +113,14 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
         beats.start()
         beats.start()
-        ran = {"every 1": 1, "clocked": 0, "one-off": 0, "own": 1, "own one-off": 0}
-        await wait_for(lambda: read_enabled_of_those_that_ran(tmp_path / "db") == ran, what="the rows", poll_s=0.5)
+        ran = {"every 1": 1, "clocked": 0, "one-off": 0, "own": 1, "own one-off": 0, "expired": 0}
+        await wait_for(lambda: read_enabled_of_changed_rows(tmp_path / "db") == ran, what="the rows", poll_s=0.5)
         (tmp_path / "due-again").touch()
         await wait_for_runs(beats, 3)
         await wait_for(lambda: min(len(beats.seen["every 1"]), len(beats.seen["own"])) >= 4, what="runs", poll_s=0.1)
-        await wait_for_overtaken(beats, 1)
         assert min(steps_s(beats, "own")) > 0.99
-        assert steps_s(beats, "every 1") == {1}
+        first_s, *later_s = (round(b - a, 3) for a, b in pairwise(beats.dues_s("every 1")))
+        assert (first_s >= 1, set(later_s)) == (True, {1}), "the first run is late, and sets the phase"
         assert {name: len(each) for name, each in beats.seen.items() if name not in ("every 1", "own")} == {
             "clocked": 1,
             "one-off": 1,
@@ -127,3 +128,19 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         }
         listed = await ask(beats.cluster.addresses[0], "Queues.ListSchedules", ListSchedulesRequest())
         assert (listed.schedules[-1].name, listed.schedules[-1].next_run_at_ms % 86_400_000) == ("yearly", 0)
+
+
+@pytest.mark.slow
+async def test_scheduler_of_release_0_8_doubles_no_run_beside_a_new_one(tmp_path):
+    async with beside_cluster(tmp_path, DJANGO + ENTRIES.replace("(1, 3)", "(2,)"), members=1) as beats:
+        assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
+        old = beats.start(PYTHONPATH=str(releases.installed(releases.EIGHTH).source / "broker/src"))
+        await wait_for_runs(beats, 1)
+        new = beats.start()
+        await wait_for((tmp_path / f"started-{new.pid}").exists, what="the new scheduler")
+        await wait_for_runs(beats, 3)
+        old.kill()
+        await wait_for_runs(beats, 2)
+        assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
+        assert min(steps_s(beats, "own")) > 0.99
+        assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]

@@ -386,7 +386,9 @@ async def test_stream_page_charts_retained_messages_and_reader_rates(page: Page,
     await expect(page.locator(".readers tbody td").nth(3)).to_have_text("2.0")
 
 
-async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_failures(page: Page, amqp: Amqp) -> None:
+async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_failures(
+    page: Page, amqp: Amqp
+) -> None:
     channel, now_ms = await amqp.channel(), amqp.api.log.now_ms()
     await channel.call("queue.declare", queue="reports", durable=True)
     skipped = occurrence(0, now_ms + 600_000, scheduler="a", claim=now_ms, outcome="skipped", job="shop.report")

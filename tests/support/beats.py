@@ -24,7 +24,7 @@ class Beats(ExitStack):
         self.cluster, self._directory = cluster, directory
         self.seen = defaultdict(dict)  # By schedule and message id: the due time and the time of receipt, in seconds.
 
-    def start(self, *arguments, scheme="amqp"):
+    def start(self, *arguments, scheme="amqp", **environment):
         url = ";".join(map(self.cluster.amqp_url, self.cluster.members))
         if scheme == "sybline":
             url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(self.cluster.addresses)}"
@@ -32,7 +32,9 @@ class Beats(ExitStack):
             sys.executable,
             *(arguments or ("-m", "celery", "--quiet", "-A", "shop", "beat", "--loglevel", "warning")),
         ]
-        process = self.enter_context(subprocess.Popen(command, cwd=self._directory, env=os.environ | {"BROKER": url}))
+        process = self.enter_context(
+            subprocess.Popen(command, cwd=self._directory, env=os.environ | environment | {"BROKER": url})
+        )
         self.callback(process.kill)
         return process
 

@@ -1,19 +1,24 @@
 """Schedulers on a member whose clock the test moves. tests/integration/test_beats.py has real processes."""
 
 import asyncio
-from contextlib import ExitStack
+from contextlib import ExitStack, asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
-from celery import Celery
+from celery import Celery, Task, beat
 from celery.schedules import crontab, schedule
 
 from sybline.celery import setup
 from sybline.celery.beat import Scheduler
-from sybline.state_machine.commands import SetClock
+from sybline.celery.beat.adapting import adapt_scheduler
+from sybline.state_machine import versions
+from sybline.state_machine.commands import RaiseVersion, SetClock
+from sybline.v1.queues_pb2 import ConfigureScheduleRequest
 from tests.broker.celery.kombu_programs import ADMIN_IN_URL
+from tests.support.admin_cli import ask
 from tests.support.amqp import serving_amqp
 from tests.support.python_client import connect
+from tests.support.schedules import occurrence
 
 START_MS = 1_800_000_000_000  # A multiple of all periods here.
 
@@ -23,13 +28,16 @@ class Beats(ExitStack):
         super().__init__()
         self.api, self._url, self._now_s = api, url, 0
 
-    def start(self, period=60, skew_s=0, **options):
-        entries = {"job": {"task": "job", "schedule": period, "options": options}}
-        setup(app := Celery(broker=self._url, set_as_current=False, beat_schedule=entries, result_expires=0))
+    def start(self, period=60, skew_s=0, kind=Scheduler, name="job", **settings):
+        entries = {name: {"task": "job", "schedule": period}}
+        setup(
+            app := Celery(broker=self._url, set_as_current=False, beat_schedule=entries, result_expires=0, **settings)
+        )
         clock = SimpleNamespace(
             monotonic_s=lambda: self._now_s, wall_ms=lambda: START_MS + 1000 * (self._now_s + skew_s)
         )
-        self.callback((scheduler := Scheduler(app, clock=clock)).close)
+        self.callback((scheduler := kind(app, clock=clock)).close)
+        adapt_scheduler(scheduler, clock)
         return scheduler
 
     async def runs_at(self, now_s, *schedulers):
@@ -44,12 +52,24 @@ class Beats(ExitStack):
         return self.api.log.machine.vhost(0).schedules()["celery"]["job"]
 
 
-@pytest.fixture(params=["amqp", pytest.param("sybline", marks=pytest.mark.slow)])
-async def beats(request):
-    async with serving_amqp() as amqp:
-        address = f"127.0.0.1:{amqp.server.port}" if request.param == "amqp" else amqp.api.address
-        yield (made := Beats(amqp.api, f"{request.param}://{ADMIN_IN_URL}@{address}"))
+@asynccontextmanager
+async def serving_beats(scheme, version=versions.KNOWN):
+    async with serving_amqp(version=version) as amqp:
+        address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
+        yield (made := Beats(amqp.api, f"{scheme}://{ADMIN_IN_URL}@{address}"))
         await asyncio.to_thread(made.close)
+
+
+@pytest.fixture(params=[("amqp",), ("amqp", 8), pytest.param(("sybline",), marks=pytest.mark.slow)], ids=str)
+async def beats(request):
+    async with serving_beats(*request.param) as made:
+        yield made
+
+
+@pytest.fixture
+async def claiming():
+    async with serving_beats("amqp") as made:
+        yield made
 
 
 async def test_new_schedule_sends_nothing_from_the_past_and_each_later_occurrence_once(beats):
@@ -66,8 +86,11 @@ async def test_outage_ends_with_the_latest_occurrence_and_a_short_interruption_w
     assert (await beats.runs_at(901, beats.start(period=2)), beats.row().last_run_ms) == (5, START_MS + 900_000)
 
 
-async def test_occurrence_is_caught_up_for_an_hour(beats):
-    assert [await beats.runs_at(each, beats.start(period=10_000)) for each in (9_000, 13_500, 23_700)] == [0, 1, 1]
+async def test_occurrence_is_caught_up_until_the_deadline(beats):
+    assert [
+        await beats.runs_at(each, beats.start(10_000, beat_cron_starting_deadline=3_600))
+        for each in (9_000, 13_500, 23_700)
+    ] == [0, 1, 1]
     assert (beats.row().gaps, beats.row().next_ms) == (1, START_MS + 30_000_000)
 
 
@@ -141,3 +164,122 @@ async def test_run_that_a_class_reports_only_once_is_sent_until_it_is_confirmed(
         assert await beats.runs_at(6, running) == 1
         await broker.purge("celery")
     assert await beats.runs_at(9, running) == 2
+
+
+async def test_latest_run_is_sent_after_any_outage_and_a_run_that_is_given_up_is_logged(claiming, caplog):
+    month_s = 3_000_000
+    assert [await claiming.runs_at(each, claiming.start(month_s)) for each in (10, 3 * month_s - 10)] == [0, 1]
+    assert "Giving up the runs of job" in caplog.text
+    assert await claiming.runs_at(3 * month_s + 70, claiming.start(month_s, beat_cron_starting_deadline=60)) == 1
+    assert (claiming.row().status(START_MS), "Giving up the run of job" in caplog.text) == ("missed", True)
+
+
+class Killed(BaseException):
+    pass
+
+
+class Several(beat.Scheduler):
+    """An application's scheduler, which sends a task for each customer."""
+
+    customers, killed_at, applied, is_open = "abc", None, 0, True
+
+    def is_due(self, entry):
+        return super().is_due(entry) if self.is_open else (False, 1)
+
+    def apply_entry(self, entry, producer=None):
+        self.applied += 1
+        for each in self.customers:
+            if each == self.killed_at:
+                raise Killed
+            self.send_task(entry.task, producer=producer, headers={"customer": each})
+
+
+async def customers_in_queue(beats):
+    async with connect(beats.api) as broker, broker.consume("celery") as tasks:
+        count = beats.api.log.machine.queue("celery").counters.published
+        return "".join([(await anext(tasks)).headers["customer"] for _ in range(count)])
+
+
+async def test_several_tasks_of_an_occurrence_are_enqueued_once(beats):
+    both = beats.start(kind=Several), beats.start(kind=Several)
+    assert [await beats.runs_at(each, *both) for each in (10, 60, 90, 120)] == [0, 3, 3, 6]
+    assert beats.row().runs == 2
+
+
+@pytest.mark.parametrize("killed_at", "abc")
+async def test_another_scheduler_sends_what_a_killed_one_has_not(claiming, killed_at):
+    await claiming.runs_at(1, killed := claiming.start(10, kind=Several))
+    killed.killed_at = killed_at
+    with pytest.raises(Killed):
+        await claiming.runs_at(10, killed)
+    await claiming.runs_at(25, other := claiming.start(10, kind=Several))
+    assert other.applied == 0
+    await claiming.runs_at(35, other)
+    assert (await customers_in_queue(claiming), claiming.row().gaps) == ("abc" * 3, 0)
+
+
+async def test_tasks_that_a_full_queue_has_rejected_follow_the_others(claiming):
+    await claiming.runs_at(10, running := claiming.start(kind=Several))
+    async with connect(claiming.api) as broker:
+        await broker.update_queue("celery", max_messages=1)
+        assert ([await claiming.runs_at(each, running) for each in (60, 65)], running.applied) == ([1, 1], 1)
+        await broker.update_queue("celery", max_messages=10)
+    await claiming.runs_at(70, running)
+    assert await customers_in_queue(claiming) == "abc"
+
+
+async def test_occurrence_without_a_task_is_applied_once_and_listed_as_skipping(claiming):
+    one, other = claiming.start(kind=Several), claiming.start(kind=Several)
+    one.customers = other.customers = ""
+    assert [await claiming.runs_at(each, one, other) for each in (10, 60, 90)] == [0, 0, 0]
+    assert (one.applied + other.applied, claiming.row().status(START_MS)) == (1, "skipping")
+
+
+async def test_is_due_of_a_subclass_can_hold_back_a_run(claiming):
+    (running := claiming.start(kind=Several)).is_open = False
+    assert [await claiming.runs_at(each, running) for each in (10, 60, 80)] == [0, 0, 0]
+    running.is_open = True
+    assert await claiming.runs_at(90, running) == 3
+
+
+async def test_code_of_a_task_runs_only_for_an_occurrence_that_is_enqueued(claiming):
+    class Locking(Task):
+        def apply_async(self, *values, **options):
+            locks.append(self)
+            return super().apply_async(*values, **options)
+
+    def job():
+        pass
+
+    locks, both = [], (claiming.start(), claiming.start())
+    for each in both:
+        each.app.task(name="job", base=Locking, shared=False)(job)
+    assert [await claiming.runs_at(each, *both) for each in (10, 60)] == [0, 1]
+    async with connect(claiming.api) as broker:  # A scheduler of 0.8.0 is first.
+        await claiming.runs_at(120)
+        await broker.publish("celery", b"-", headers=occurrence(START_MS + 120_000, START_MS + 180_000, name="job"))
+    assert await claiming.runs_at(120, *both) == 2
+    pause = ConfigureScheduleRequest(name="celery", schedule="job", paused=True)
+    await ask(claiming.api.address, "Queues.ConfigureSchedule", pause)
+    assert (await claiming.runs_at(180, *both), len(locks), claiming.row().skipped) == (2, 1, 1)
+
+
+async def test_applications_with_other_entries_do_not_block_each_other(claiming):
+    both = claiming.start(), claiming.start(name="other")
+    assert [await claiming.runs_at(each, *both) for each in (10, 60)] == [0, 2]
+
+
+async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():
+    async with serving_beats("amqp", 8) as beats:
+        one, other = beats.start(kind=Several), beats.start(kind=Several)
+        assert [await beats.runs_at(each, one, other) for each in (10, 60)] == [0, 3]
+        beats.api.log.apply(RaiseVersion(versions.SCHEDULE_CLAIMS))
+        one.applied = other.applied = 0
+        assert (await beats.runs_at(120, one, other), one.applied + other.applied) == (6, 1)
+
+
+@pytest.mark.parametrize("method", ["tick", "sync"])
+def test_class_with_its_own_loop_or_storage_runs_unchanged_with_a_warning(method, caplog):
+    kind = type("Own", (beat.Scheduler,), {method: lambda _: 1})
+    with Beats(None, "memory://") as beats:
+        assert (type(beats.start(kind=kind)), "Run only one scheduler" in caplog.text) == (kind, True)

@@ -1,13 +1,17 @@
 """A queue accepts each occurrence of a periodic job once (F-25), and `sybline schedules` shows and changes that."""
 
+import asyncio
 import json
 
 import pytest
+from structlog.testing import capture_logs
 
 import sybline
 from sybline import limits
+from sybline.cli.main import main
 from sybline.state_machine.commands import SetClock
 from sybline.telemetry.schedule_metrics import render_schedule_metrics
+from tests.support.cluster import ADMIN
 from tests.support.python_client import connect
 from tests.support.schedules import occurrence
 
@@ -46,6 +50,61 @@ async def test_pause_and_taken_key_skip_an_occurrence_for_good(send, typed):
     await typed("schedules resume q nightly")
     assert [await send(-20), await send(-10), await counts(typed)] == [False, True, (2, 2, 0)]
     assert "has no schedule" in (await typed("schedules pause q nihgtly"))[1]
+
+
+async def test_schedule_is_skipping_until_a_run_is_stored_but_not_for_a_pause(api, send, typed):
+    for each in (-50, -40, -30):
+        await send(each, unique_key="k", unique_until="ack")
+    assert "skipping (2 in a row)" in (await typed("schedules list"))[1]
+    page = render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
+    assert 'sybline_schedule_skipped_in_a_row{queue="q",schedule="nightly"} 2\n' in page
+    await send(-20)
+    assert "on time" in (await typed("schedules list"))[1]
+    await typed("schedules pause q nightly")
+    await send(-10)
+    assert "skipped_in_a_row{" not in render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
+
+
+async def test_run_that_is_given_up_is_missed_until_the_schedule_is_resumed(api, broker, send, typed):
+    await send(-130)
+    await broker.publish("q", b"-", headers=occurrence(0, api.log.now_ms() + 600_000))
+    assert " missed " in (await typed("schedules list"))[1]
+    page = render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
+    assert 'sybline_schedule_missed_seconds{queue="q",schedule="nightly"} 12' in page
+    await typed("schedules resume q nightly")
+    assert "on time" in (await typed("schedules list"))[1]
+
+
+async def test_claim_keeps_out_others_until_it_expires_and_each_message_renews_it(api, broker):
+    due_ms = api.log.now_ms()
+
+    async def claim(scheduler, **others):
+        try:
+            await broker.publish("q", b"-", headers=occurrence(0, scheduler=scheduler, claim=due_ms, **others))
+        except sybline.PublishError as error:
+            return error.reason, int(error.metadata["claimed_ms"])
+        return "confirmed"
+
+    assert [await claim(each) for each in "aab"] == ["confirmed", "confirmed", ("CLAIM_DENIED", due_ms)]
+    api.log.apply(SetClock(15_000))
+    await broker.publish("q", b"job", headers=occurrence(due_ms, scheduler="a", part=1))
+    api.log.apply(SetClock(21_000))
+    assert await claim("b") == ("CLAIM_DENIED", due_ms)
+    api.log.apply(SetClock(36_000))
+    assert [await claim("b"), await claim("a", outcome="sent")] == ["confirmed"] * 2
+    assert (await claim("b"), (await broker.queue_info("q")).ready) == (("CLAIM_DENIED", 0), 1)
+
+
+async def test_changes_are_told_apart_in_the_audit_log_and_print_no_raw_line_feed(api, send, typed, capsys):
+    await send(0, name="one\ntwo")
+    changes = ["pause", "resume", "forget", "forget"]
+    with capture_logs() as lines:
+        for each in changes:
+            await asyncio.to_thread(
+                main, ["schedules", each, "q", "one\ntwo", "--server", api.address, "--user", ADMIN]
+            )
+            assert "one\\ntwo" in capsys.readouterr().out
+    assert [each["change"] for each in lines if "change" in each] == changes
 
 
 async def test_overtaken_occurrences_are_accepted_once(send, typed):
@@ -90,7 +149,17 @@ async def test_retry_with_copied_headers_is_stored(api, broker):
 
 @pytest.mark.parametrize(
     ("header", "value"),
-    [("due", "1700000000"), ("due", ""), ("next", "1"), ("schedule", ""), ("catch-up", "y")],
+    [
+        ("due", "1700000000"),
+        ("due", ""),
+        ("next", "1"),
+        ("schedule", ""),
+        ("catch-up", "y"),
+        ("claim", "5"),
+        ("outcome", "sent"),
+        ("part", "-1"),
+        ("scheduler", "s" * 65),
+    ],
 )
 async def test_invalid_header_is_named(api, broker, header, value):
     with pytest.raises(sybline.PublishError, match=f"invalid header x-sybline-{header}"):

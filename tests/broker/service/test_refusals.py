@@ -112,7 +112,12 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "FAILED_PRECONDITION",
         "the cluster's time is 5 ms, not 7: correct the clock that sends the schedule 's'",
     ),
-    Reason.CLAIM_DENIED: ("s", (0,) * 7, "FAILED_PRECONDITION", "the claim on the schedule 's' is denied; the error's metadata has the schedule's state"),
+    Reason.CLAIM_DENIED: (
+        "s",
+        (0,) * 7,
+        "FAILED_PRECONDITION",
+        "the claim on the schedule 's' is denied; the error's metadata has the schedule's state",
+    ),
     Reason.SCHEDULE_NOT_FOUND: ("q", ("s",), "NOT_FOUND", "queue 'q' has no schedule 's'"),
     Reason.SKIPPED: ("q", (), "RESOURCE_EXHAUSTED", "queue 'q' is full and has skipped the messages"),
     Reason.DUPLICATE: ("q", (0, 1), "ALREADY_EXISTS", "queue 'q' has dropped the messages as duplicates"),

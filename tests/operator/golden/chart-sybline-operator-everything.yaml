@@ -463,6 +463,23 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: SyblineScheduleSkipping
+      annotations:
+        runbook_url: https://git.example/sybline/docs/periodic-jobs.md#a-skipping-schedule
+        summary: The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual
+          host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} skips its runs
+      expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_skipped_in_a_row) > 0
+      for: 15m
+      labels:
+        severity: warning
+    - alert: SyblineScheduleMissed
+      annotations:
+        runbook_url: https://git.example/sybline/docs/periodic-jobs.md#a-missed-run
+        summary: The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual
+          host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has missed a run
+      expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_missed_seconds) > 0
+      labels:
+        severity: warning
     - alert: SyblineQueueRejectsPublishes
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes

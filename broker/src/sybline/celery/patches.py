@@ -129,6 +129,18 @@ IS_DUPLICATE: Final = Patch(
 )
 
 # --- schedulers ---
+IS_DUE: Final = Patch(
+    "beat",
+    "celery.schedules:BaseSchedule",
+    "is_due",
+    "An application's own `is_due` calls it, and must get the answer on which all schedulers agree.",
+)
+DEFAULT_NOW: Final = Patch(
+    "beat",
+    "celery.beat:ScheduleEntry",
+    "_default_now",
+    "django-celery-beat starts and expires an entry by this machine's clock, which may be wrong.",
+)
 
 # --- workers ---
 STORE_RESULT: Final = Patch(

@@ -25,8 +25,8 @@ from sybline.errors import (
 from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.schedule_headers import (
     CLUSTER_TIME_TEXT,
-    ScheduleState,
     LAST_RUN_TEXT,
+    ScheduleState,
 )
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.permissions.subject import SOURCE

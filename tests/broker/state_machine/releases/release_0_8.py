@@ -2,6 +2,7 @@
 
 from sybline.state_machine import commands as c
 from tests.broker.state_machine.releases.script import before
+from tests.support.schedules import occurrence
 
 
 @before("INHERITED_DENIES")
@@ -11,8 +12,6 @@ def dead_letter_queue_has_neither_the_denies_nor_the_later_access_list_of_its_so
     log.do(c.SetQueueAccess(log.root, "salaries", (), ("root",)))
     log.do(c.CreateRole(log.root, "most", "{}", (c.Permission("GetMessages", ("*",), ("salaries",)),)))
     assert log.fetch(log.user("reader", "most"), "salaries-dlq") == []
-from tests.broker.state_machine.releases.script import before
-from tests.support.schedules import occurrence
 
 
 @before("SCHEDULE_CLAIMS")

@@ -12,3 +12,6 @@ if "schemas" in OPTIONS["packages"]:
     INSTALLED_APPS.append("django_site")
     DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
     TENANT_MODEL = "django_site.Customer"
+if "beat" in OPTIONS["packages"]:
+    INSTALLED_APPS.append("django_celery_beat")
+    TIME_ZONE = "UTC"

@@ -39,10 +39,10 @@ def set_up(app: Any) -> None:
 
 
 def _on_beat_init(sender: Any, **_: Any) -> None:
-    from sybline.celery.beat.django_beat import adapt_scheduler
+    from sybline.celery.beat.adapting import adapt_scheduler
 
     if has_setup(sender.app):
-        adapt_scheduler(sender)
+        adapt_scheduler(sender.scheduler)
 
 
 class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked

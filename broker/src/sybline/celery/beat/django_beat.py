@@ -1,73 +1,142 @@
-"""Lets any number of django-celery-beat's schedulers run. Its class still reads the entries from the database."""
+"""Lets any number of django-celery-beat's schedulers run. Its classes still read, save and disable the entries."""
 
-import logging
 import math
-import sys
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from celery.utils.time import maybe_make_aware
+from django.conf import settings
+from django.utils import timezone
+from django_celery_beat.clockedschedule import clocked
+from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
+from sybline.celery import patches
+from sybline.celery.beat.clock import to_datetime
+from sybline.celery.beat.progress import Progress
 from sybline.celery.beat.scheduler import Scheduler
-from sybline.celery.beat.timetables import Between, Once, Timetable, timetable_of
+from sybline.celery.beat.timetables import Between, Interval, Starting, Timetable, timetable_of
+from sybline.clock import Clock
 
 _CLOCKED_HORIZON: Final = timedelta(minutes=15)  # The entries are read again every five minutes.
-_NEVER: Final = Between(Once(0), 0, 0)
-log = logging.getLogger(__name__)
+_NEVER: Final = Starting(0, None, 0)
+_MINUTE_MS: Final = 60_000
 
 
-def adapt_scheduler(service: Any) -> None:
-    """Extend the scheduler of a starting beat if it is django-celery-beat's, however it was chosen."""
-    chosen, module = type(service.scheduler), sys.modules.get("django_celery_beat.schedulers")
-    if issubclass(chosen, Scheduler):
-        return
-    if module is None or not issubclass(chosen, module.DatabaseScheduler):
-        log.warning("A setting overrides sybline.celery.setup: the broker does not deduplicate the runs of %s", chosen)
-        return
-    service.scheduler_cls = type(chosen.__name__, (DatabaseEntries, chosen), {})
-    service.scheduler = service.get_scheduler()
+class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # the package is not checked
+    """Takes the due times from the history in an entry's row, and saves each run before its claim ends."""
 
+    _schedule: dict[str, Any] | None
+    __only_name: str | None = None
+    __is_sending = False
 
-class DatabaseEntries(Scheduler):
-    """The rules of a `PeriodicTask`: its start, its expiry, one-off runs, and its counters."""
+    def begin_claiming(self, app: Any, clock: Clock | None = None) -> None:
+        super().begin_claiming(app, clock)
+        if self._schedule is not None:  # The package's own query has left some out.
+            self._schedule = self.all_as_schedule() | self._schedule
 
     def enabled_models_qs(self) -> Any:
         """Include the crontabs of other hours, which the package leaves out, so that they are listed and caught up."""
-        from django.utils import timezone
+        models = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
+        return models if self.__only_name is None else models.filter(name=self.__only_name)
 
-        return self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
-
-    def times_of(self, entry: Any) -> Timetable | None:
-        model = entry.model
-        if not model.enabled:  # Its arguments or its schedule are invalid.
+    def read_times(self, progress: Progress) -> Timetable | None:
+        entry, state = progress.entry, progress.state
+        if (model := getattr(entry, "model", None)) is None:
+            return self.times_of(entry)
+        self.__read_history(progress.key, entry)
+        if not model.enabled:
             return _NEVER
-        start_ms, end_ms = _to_ms(model.start_time), _to_ms(model.expires) or math.inf
-        saved_ms = round(model.date_changed.timestamp() * 1000)
-        if model.clocked_id:
-            due_ms: int | None = max(_to_ms(model.clocked.clocked_time), start_ms, saved_ms)
-        elif (times := timetable_of(entry.schedule, start_ms or (saved_ms if model.one_off else 0))) is None:
-            return None
-        elif model.one_off:
-            due_ms = times.after(max(start_ms - 1, saved_ms))
-        else:
-            return Between(times, start_ms, end_ms)
-        return Once(due_ms) if due_ms is not None and due_ms < end_ms else _NEVER
+        # Each start saves the rows of `beat_schedule`, so the time of that says nothing about their first run.
+        if (
+            not (model.total_run_count or model.start_time or model.one_off)
+            and entry.name in self.app.conf.beat_schedule
+        ):
+            return self.times_of(entry)
+        times = _times_of_row(entry, keeps_multiples=bool(state.sent_unclaimed))
+        if model.one_off and isinstance(times, Starting) and times.first_ms == state.due_ms != state.claimed_ms:
+            model.total_run_count = 1  # It was skipped, or its scheduler has died. `is_due` disables it.
+        return times
+
+    def __read_history(self, key: str, entry: Any) -> None:
+        """Read what other schedulers have saved. The package does not count that as a change of the entries."""
+        model = entry.model
+        if type(entry).save is ModelEntry.save:
+            row = type(model)._default_manager.filter(pk=model.pk).first()
+        else:  # Only the subclass knows where the row is, for example in which schema.
+            self.__only_name = model.name
+            try:
+                row = getattr(self.all_as_schedule().get(key), "model", None)
+            finally:
+                self.__only_name = None
+        model.enabled = model.enabled and row is not None and row.enabled
+        if row is not None and model.enabled:
+            if row.last_run_at is None:
+                row.last_run_at = type(entry)(row, app=self.app).last_run_at if row.start_time else row.date_changed
+            entry.last_run_at = model.last_run_at = row.last_run_at
+            entry.total_run_count = model.total_run_count = row.total_run_count
+            model.date_changed = row.date_changed
 
     def is_due(self, entry: Any) -> Any:
-        """Any scheduler may have sent a one-off run, and the entries are not read again for that."""
-        has_run = entry.model.one_off and not self.Model.objects.filter(pk=entry.model.pk, enabled=True).exists()
-        return (False, None) if has_run else entry.is_due()
+        if not isinstance(entry, ModelEntry):
+            return super().is_due(entry)
+        now, zone = to_datetime(self.cluster_clock.now_ms()), entry._default_now().tzinfo
+        with patches.DEFAULT_NOW.applied(entry, lambda: now.astimezone(zone or UTC).replace(tzinfo=zone)):
+            return super().is_due(entry)
+
+    def apply_occurrence(self, entry: Any, ran_ms: int) -> None:
+        # tenant-schemas-celery pins such an entry to the public schema at a reload, which each new scheduler causes.
+        if entry.name.endswith("@__all_tenants_only__"):
+            entry.options["headers"].pop("_schema_name", None)
+        self.__is_sending = True
+        try:
+            self.reserve(entry)
+            if hasattr(entry, "model"):
+                entry.model.last_run_at = to_datetime(ran_ms).replace(tzinfo=None if _stores_naive_utc() else UTC)
+            self.apply_entry(entry, producer=self.producer)
+        finally:
+            self.__is_sending = False
+            self._dirty.discard(entry.name)
+
+    def sync(self) -> None:
+        if not self.__is_sending:  # No scheduler would take over a run that is saved.
+            super().sync()
 
     def on_confirmed(self, entry: Any, *, is_enqueued: bool) -> None:
-        """Write only single fields, because other schedulers and the application change the same row."""
-        from django.db.models import F
-        from django.utils import timezone
+        if is_enqueued and hasattr(entry, "model"):
+            self._dirty.add(entry.name)
+            self._do_sync()
+            if entry.model.one_off:
+                entry.is_due()  # This disables it.
 
-        row = self.Model.objects.filter(pk=entry.model.pk)
-        if is_enqueued:
-            row.update(last_run_at=timezone.now(), total_run_count=F("total_run_count") + 1)
-        if entry.model.one_off:
-            row.filter(date_changed=entry.model.date_changed).update(enabled=False, total_run_count=0)
+
+def _times_of_row(entry: Any, *, keeps_multiples: bool) -> Timetable | None:
+    """With `keeps_multiples`, an interval has the times that release 0.8.0 gives it, which ignore the last run."""
+    model, last = entry.model, entry.model.last_run_at
+    start_ms, end_ms = _to_ms(model.start_time), _to_ms(model.expires) or math.inf
+    saved_ms = round(model.date_changed.timestamp() * 1000)
+    last_ms = round((maybe_make_aware(last) if _stores_naive_utc() else last).timestamp() * 1000)
+    if type(entry.schedule) is clocked:
+        return Starting(max(_to_ms(entry.schedule.clocked_time), start_ms, saved_ms), None, end_ms)
+    if (times := timetable_of(entry.schedule, last_ms)) is None:
+        return None
+    if (first_ms := times.after(last_ms)) is None:
+        return _NEVER
+    if keeps_multiples and isinstance(times, Interval):
+        times = Interval(times.period_ms, start_ms or (saved_ms if model.one_off else 0))
+        if first_ms >= start_ms and not model.one_off:
+            return Between(times, max(start_ms, last_ms + 1), end_ms)
+        first_ms = times.after(max(start_ms - 1, saved_ms)) if model.one_off else start_ms
+    elif isinstance(times, Interval):
+        first_ms = max(start_ms, saved_ms) if first_ms < start_ms else first_ms
+        times = Interval(times.period_ms, first_ms)
+    elif first_ms < start_ms:  # As in the package, a crontab waits for its time only if its start is in the future.
+        waits = keeps_multiples or (saved_ms < start_ms and first_ms < start_ms - _MINUTE_MS)
+        first_ms = times.after(max(start_ms, saved_ms) - 1) if waits else max(start_ms, saved_ms)
+    return _NEVER if first_ms is None else Starting(first_ms, None if model.one_off else times, end_ms)
+
+
+def _stores_naive_utc() -> bool:
+    return not (settings.USE_TZ or getattr(settings, "DJANGO_CELERY_BEAT_TZ_AWARE", True))
 
 
 def _to_ms(moment: datetime | None) -> int:

@@ -1,61 +1,30 @@
-"""What a scheduler needs beside Celery's own sending: the cluster's time, and publishes that carry no task."""
+"""What a scheduler publishes: claims, which carry no task, and the headers of the tasks that the application sends."""
 
-import logging
 import re
+import uuid
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 from kombu.common import Broadcast
+from kombu.exceptions import EncodeError
 
-from sybline import limits
+from sybline import schedule_headers as names
 from sybline.celery.links import link_of
-from sybline.clock import Clock
-from sybline.schedule_headers import (
-    CLUSTER_TIME_TEXT,
-)
+from sybline.celery.send_hook import send_hook
+from sybline.schedule_headers import ScheduleState
 
 TIMEOUT_S: Final = 5.0
-PUBLISH_OPTIONS: Final = {"retry": False, "timeout": TIMEOUT_S, "confirm_timeout": TIMEOUT_S}  # The scheduler retries.
-_STEP_MS_MIN: Final = 15_000
-_CORRECTION_S: Final = 300.0
-log = logging.getLogger(__name__)
+RECONNECT: Final = {"interval_start": 0.2, "interval_step": 0.2, "interval_max": 1}
+_TIMEOUTS: Final = {"timeout": TIMEOUT_S, "confirm_timeout": TIMEOUT_S}
+# A task is retried through a failover, so that the application's code need not run again.
+_TASK_OPTIONS: Final = {**_TIMEOUTS, "retry": True, "retry_policy": {**RECONNECT, "max_retries": 8}}
+_TASK_IDS: Final = uuid.UUID("6f1f0c52-3b0e-4f6b-9a55-0d0a8c7e5b21")
 
 
-class ClusterClock:
-    """This machine's clock, corrected by the time in the cluster's rejections."""
-
-    def __init__(self, local: Clock) -> None:
-        self._local, self.monotonic_s = local, local.monotonic_s
-        self._offset_ms, self._corrected_s = 0, 0.0
-        self._origin_ms = self.now_ms() - self.monotonic_s() * 1000
-
-    def now_ms(self) -> int:
-        # The cluster would not report a small correction that has become wrong, so that one expires.
-        if (
-            abs(self._offset_ms) < limits.SCHEDULE_LATE_MS_MAX
-            and self.monotonic_s() > self._corrected_s + _CORRECTION_S
-        ):
-            self._offset_ms = 0
-        return self._local.wall_ms() + self._offset_ms
-
-    def correct(self, error: Exception) -> bool:
-        """Adopt the cluster's time, and return False if the error does not have it."""
-        if (found := re.search(rf"{CLUSTER_TIME_TEXT}(\d+)", str(error))) is None:
-            return False
-        self._offset_ms, self._corrected_s = int(found[1]) - self._local.wall_ms(), self.monotonic_s()
-        log.warning("beat: Using the cluster's time, which differs from this clock by %+.1f s", self._offset_ms / 1000)
-        return True
-
-    def has_stepped(self) -> bool:
-        """Return whether the time has jumped since the last call."""
-        before_ms, self._origin_ms = self._origin_ms, self.now_ms() - self.monotonic_s() * 1000
-        return abs(self._origin_ms - before_ms) > _STEP_MS_MIN
-
-
-def announce(app: Any, producer: Any, entry: Any, headers: dict[str, Any]) -> None:
-    """Publish only headers, on the route of an entry's task. Celery would report a task that nobody will run."""
-    if (link := link_of(producer.connection)) is None:
-        return
+def route_of(app: Any, entry: Any) -> dict[str, Any]:
+    """Return the keywords of `Producer.publish` that lead to the queues of an entry's task."""
     task = app.tasks.get(entry.task)
     options = {**(task._get_exec_options() if task else {}), **entry.options}
     route = app.amqp.router.route(options, entry.task, entry.args or (), entry.kwargs, task)
@@ -64,6 +33,79 @@ def announce(app: Any, producer: Any, entry: Any, headers: dict[str, Any]) -> No
         exchange, key = "", queue.name
     elif exchange is None:
         exchange, key = queue.exchange.name, key or queue.routing_key or app.conf.task_default_routing_key
-    declare = [] if isinstance(queue, Broadcast) else [queue]
-    send = partial(producer.publish, "", key, exchange=exchange, headers=headers, declare=declare, **PUBLISH_OPTIONS)
-    link.publish(producer.channel, send, needs_route=False)
+    return {"exchange": exchange, "routing_key": key, "declare": [] if isinstance(queue, Broadcast) else [queue]}
+
+
+def publish_headers(producer: Any, route: dict[str, Any], headers: dict[str, Any]) -> ScheduleState | None:
+    """Publish without a task, and return the schedule's state if the broker denies that."""
+    if (link := link_of(producer.connection)) is None:
+        return None
+    fields: dict[str, Any] = {}
+
+    def on_return(error: Any, _exchange: str, _key: str, message: Any) -> None:
+        if error.reply_text == names.CLAIM_DENIED:
+            fields.update(message.headers)
+
+    handlers = getattr(producer.channel, "events", None)  # Only AMQP has returns.
+    handlers = set() if handlers is None else handlers["basic_return"]
+    handlers.add(on_return)
+    try:
+        send = partial(producer.publish, "", headers=headers, retry=False, **route, **_TIMEOUTS)
+        link.publish(producer.channel, send, needs_route=False)
+    except Exception as error:
+        if getattr(error, "reason", "") != names.CLAIM_DENIED:
+            raise
+        fields.update(vars(error)["metadata"])
+    finally:
+        handlers.discard(on_return)
+    return ScheduleState(*(int(fields[each]) for each in ScheduleState._fields)) if fields else None
+
+
+def read_version_8_error(error: Exception, known: ScheduleState) -> ScheduleState | None:
+    """Return the state with the time in an error of release 0.8.0, which sends no fields. Its texts cannot change."""
+    for field, text in (("clock_ms", names.CLUSTER_TIME_TEXT), ("due_ms", names.LAST_RUN_TEXT)):
+        if found := re.search(rf"{text}(\d+)", str(error)):
+            return known._replace(**{field: int(found[1])})
+    return None
+
+
+@dataclass(slots=True)
+class OccurrenceTasks:
+    """Gives the tasks that the application sends for one occurrence the headers by which a queue drops their copies."""
+
+    entry_name: str
+    headers: dict[str, Any]
+    now_ms: Callable[[], int]
+    is_numbered: bool  # Otherwise the first task stands for the whole occurrence.
+    count: int = 0
+    is_enqueued: bool = False
+    error: Exception | None = None  # Celery's `apply_entry` only logs it.
+
+    def send(self, name: str, options: dict[str, Any], send: Callable[[dict[str, Any]], Any]) -> Any:
+        """Send one task; this is a `SendHook`."""
+        if self.error is not None:  # A queue that has a later number would drop the retry of the failed task.
+            raise self.error
+        self.count += 1
+        token = send_hook.set(None)  # A task that a signal's receiver sends meanwhile is an ordinary one.
+        try:
+            result = send(self._mark(name, options))
+            self.is_enqueued |= not getattr(result, "is_duplicate", False)  # In a batch, this waits for the confirm.
+        except Exception as error:
+            if not isinstance(error, EncodeError | TypeError | ValueError):  # No retry helps an invalid call.
+                self.error = error
+            raise
+        finally:
+            send_hook.reset(token)
+        return result
+
+    def _mark(self, name: str, options: dict[str, Any]) -> dict[str, Any]:
+        headers = {**(options.get("headers") or {}), **self.headers, names.CLOCK_HEADER: self.now_ms()}
+        seed = f"{name} {self.entry_name} {headers[names.DUE_HEADER]}" + (f" {self.count}" if self.count > 1 else "")
+        if self.is_numbered:
+            headers[names.PART_HEADER] = self.count
+        elif self.is_enqueued:
+            return options
+        elif self.count > 1:  # The scheduler that has sent the first task sends this one too.
+            headers[names.DUE_HEADER] = 0
+        task_id = options.get("task_id") or str(uuid.uuid5(_TASK_IDS, seed))
+        return {**options, **_TASK_OPTIONS, "headers": headers, "task_id": task_id}

@@ -1,6 +1,6 @@
 """The due times of Celery's schedules, in Unix milliseconds.
 
-They depend on no earlier run and on no start time, so all schedulers compute the same ones.
+They do not depend on a scheduler's start, so all schedulers compute the same ones.
 """
 
 import copy
@@ -53,16 +53,16 @@ class Interval(Timetable):
 
 
 @dataclass(frozen=True)
-class Once(Timetable):
-    """A single due time. Its scheduler knows that it has not run, so it is never too late."""
+class Starting(Timetable):
+    """A due time that an entry's history says is owed, and the later ones of another timetable, before an end."""
 
-    due_ms: int
+    first_ms: int
+    later: Timetable | None
+    end_ms: float
 
     def after(self, at_ms: int) -> int | None:
-        return self.due_ms if at_ms < self.due_ms else None
-
-    def latest(self, now_ms: int, within_ms: int) -> int | None:
-        return self.due_ms if self.due_ms <= now_ms else None
+        due_ms = self.first_ms if at_ms < self.first_ms else self.later.after(at_ms) if self.later else None
+        return due_ms if due_ms is not None and due_ms < self.end_ms else None
 
 
 @dataclass(frozen=True)

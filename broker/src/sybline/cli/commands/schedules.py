@@ -79,4 +79,6 @@ async def _forget(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ForgetScheduleRequest(name=arguments.name, schedule=arguments.schedule)
     done = f"schedule {request.schedule} is forgotten; a scheduler that still has it adds it again"
     missing = f"queue {request.name} has no schedule {request.schedule} in {describe_current_vhost(client)}"
-    return await delete_if_exists(client, "Queues.ForgetSchedule", request, done=escape_controls(done), missing=escape_controls(missing))
+    return await delete_if_exists(
+        client, "Queues.ForgetSchedule", request, done=escape_controls(done), missing=escape_controls(missing)
+    )

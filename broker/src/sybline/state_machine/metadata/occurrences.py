@@ -7,12 +7,17 @@ from typing import Final, NamedTuple
 from sybline import limits
 from sybline.schedule_headers import (
     CATCH_UP_HEADER,
+    CLAIM_HEADER,
     CLOCK_HEADER,
     DUE_HEADER,
+    JOB_HEADER,
     LAST_RUN_HEADER,
     NEXT_HEADER,
+    OCCURRENCE_HEADERS,
+    OUTCOME_HEADER,
+    PART_HEADER,
     SCHEDULE_HEADER,
-    CLAIM_HEADER, JOB_HEADER, OCCURRENCE_HEADERS, OUTCOME_HEADER, PART_HEADER, SCHEDULER_HEADER,
+    SCHEDULER_HEADER,
 )
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder
 from sybline.state_machine.metadata.unique_rules import as_text, read_flag

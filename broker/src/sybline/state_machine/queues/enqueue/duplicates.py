@@ -166,7 +166,9 @@ class DuplicateFilter:
     def _store_part(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> None:
         self._store_unique(part, first, queues, writer)
 
-    def _store_unique(self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter) -> Outcomes:
+    def _store_unique(
+        self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter
+    ) -> Outcomes:
         outcomes: Outcomes = {}
         cutter = _StretchCutter(self._state, part, queues, drops=self._drops)
         rules = ((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
