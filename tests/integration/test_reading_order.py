@@ -27,6 +27,7 @@ GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
     "docker.md",
     "finding-jobs.md",
     "jobs.md",
+    "testing.md",
     "tutorials/celery.md",
 }
 # The examples of the remaining pages need other programs, and have tests of their own.

@@ -1,0 +1,120 @@
+"""The virtual host of one test: its URLs, its jobs, and their delays."""
+
+import secrets
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any, Final
+
+from sybline.addresses import format_amqp_url
+from sybline.client.access import Access
+from sybline.client.connection import Connection
+from sybline.client.filters import build_filter
+from sybline.client.listing import list_all
+from sybline.client.loop_thread import LoopThread
+from sybline.testing.frameworks import celery_at, dramatiq_at
+from sybline.testing.member_process import FixtureMember
+from sybline.testing.queued_jobs import STATES, Job, read_jobs
+from sybline.v1 import queues_pb2, vhosts_pb2
+
+_TIMEOUT_S: Final = 30.0
+_POLL_S: Final = 0.05
+
+
+class VirtualHost:
+    """The value of the fixture `sybline_vhost`.
+
+    Attributes:
+        name: The name of the virtual host.
+        amqp_url: Its URL for AMQP clients, with the administrator's login.
+        url: The same for `sybline.connect`, and for Celery's transport `sybline://`.
+    """
+
+    def __init__(self, member: FixtureMember, stack: ExitStack) -> None:
+        self.name = f"test-{secrets.token_hex(6)}"
+        login = member.username, member.password
+        self.amqp_url = format_amqp_url(member.amqp_address, *login, has_tls=False, virtual_host=self.name)
+        self.url = "sybline" + self.amqp_url.removeprefix("amqp").replace(member.amqp_address, member.address)
+        self._stack, self._loop = stack, LoopThread()
+        self._connection = Connection(Access((member.address,), *login), timeout_s=_TIMEOUT_S, call_s=_TIMEOUT_S)
+        run, call = self._loop.run, self._connection.call
+        stack.callback(self._loop.stop)
+        stack.callback(run, self._connection.close)
+        run(call, "Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name=self.name))
+        stack.callback(run, call, "Vhosts.DeleteVhost", vhosts_pb2.DeleteVhostRequest(name=self.name))
+
+    def use_celery(self, app: Any) -> None:
+        """Connect a Celery application to this virtual host until the test ends, whatever its settings name.
+
+        Raises:
+            ValueError: The application is in eager mode, or requires TLS.
+        """
+        self._stack.enter_context(celery_at(app, self.amqp_url))
+
+    def use_dramatiq(self, broker: Any) -> None:
+        """Connect a `SyblineBroker` to this virtual host until the test ends."""
+        self._stack.enter_context(dramatiq_at(broker, self.amqp_url))
+
+    def jobs(self, name: str | None = None, *, state: str | None = None) -> list[Job]:
+        """Return the jobs that are not done, by the name of their queue, and then in its order.
+
+        Args:
+            name: Only those of this task or actor, by its full name.
+            state: Only those that are "waiting", "scheduled", "running", "retrying" or "failed".
+        """
+        if state is not None and state not in STATES:
+            raise ValueError(f"state must be one of {', '.join(STATES)}, not {state!r}")
+        if not isinstance(name, str | None):
+            raise TypeError(f"name must be a string, such as `task.name`, not {name!r}")
+        found = (job for queue in self._list_queues() for job in self._loop.run(read_jobs, self._call, queue))
+        return [job for job in found if name in (None, job.name) and state in (None, job.state)]
+
+    def wait_for_jobs(
+        self, name: str | None = None, *, state: str | None = None, count: int = 1, timeout: float = _TIMEOUT_S
+    ) -> list[Job]:
+        """Wait until `jobs` finds exactly `count` jobs, and return them. With 0, wait until they are done.
+
+        Raises:
+            TimeoutError: That did not happen within `timeout` seconds. The text lists all jobs.
+        """
+        before = None
+        for _ in range(int(timeout / _POLL_S) + 2):  # A test may have frozen the clock.
+            # Queues are read one by one, so a single pass can miss a job that moves between them.
+            if len(found := self.jobs(name, state=state)) == count == before:
+                return found
+            before = len(found)
+            time.sleep(_POLL_S)
+        listed = "".join(f"\n  {job}" for job in self.jobs()) or " none"
+        raise TimeoutError(f"found {before} matching jobs instead of {count} after {timeout:g} s; all jobs:{listed}")
+
+    def run_now(self, name: str | None = None) -> int:
+        """Make the jobs due that wait for a countdown, a debounce or a retry, and return how many.
+
+        Args:
+            name: Only those of this task or actor, by its full name.
+        """
+        wanted, released = build_filter(None, ("scheduled", "delayed"), {} if name is None else {"job": name}), 0
+        for queue in self._list_queues():
+            request = queues_pb2.RunMatchingRequest(name=queue, filter=wanted)
+            while True:
+                response = self._loop.run(self._call, "Queues.RunMatching", request)
+                released += response.released
+                if response.progress.complete:
+                    break
+                request.cursor = response.progress.cursor
+        return released
+
+    def _list_queues(self) -> list[str]:
+        request, found = queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse()
+        self._loop.run(list_all, self._call, "Queues.ListQueues", request, found)
+        return [queue.name for queue in found.queues if not queue.HasField("stream")]
+
+    async def _call(self, method: str, request: Any) -> Any:
+        return await self._connection.call(method, request, vhost=self.name)
+
+
+@contextmanager
+def temporary_vhost(member: FixtureMember) -> Iterator[VirtualHost]:
+    """Create a virtual host for the duration of a block."""
+    with ExitStack() as stack:
+        yield VirtualHost(member, stack)
