@@ -5,11 +5,14 @@ and there it warns inside unrelated code.
 """
 
 import gc
+import os
 import signal
 from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests.support.long_forms import find_long_forms
 
 pytest.register_assert_rewrite("tests.queue_model")
 
@@ -35,7 +38,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the tests that --except-quick names."""
+    """Deselect the tests that --except-quick names, and with TESTS_SHORT=1 the long forms."""
+    if os.environ.get("TESTS_SHORT") == "1":
+        long_forms = find_long_forms(items)
+        config.hook.pytest_deselected(items=list(long_forms))
+        items[:] = [item for item in items if item not in long_forms]
     if paths := {config.rootpath / path for path in config.getoption("except_quick")}:
         done = {path for path in {item.path for item in items} if paths.intersection((path, *path.parents))}
         quick = {item for item in items if item.path in done and not item.get_closest_marker("slow")}

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.long_forms import LONG_FORMS
 from tests.support.repository import ROOT, tracked
 
 
@@ -206,3 +207,9 @@ def test_lock_files_have_hashes_and_no_urls(lock: str) -> None:
     text = (ROOT / f"requirements/{lock}.txt").read_text(encoding="utf-8")
     assert "--hash=sha256:" in text
     assert "://" not in text
+
+
+def test_every_long_form_names_a_test_that_exists() -> None:
+    for line in LONG_FORMS:
+        path, _, name = line.partition("::")
+        assert f"def {re.split(r'[*[]', name)[0]}" in (ROOT / path).read_text(encoding="utf-8"), line

@@ -23,7 +23,10 @@ jobs:
           - test-amqp ONLY=migration
           - test-celery
           - test-celery SETUP=1
+          - test-comparison FORM=long
+          - test-comparison FORM=pre
           - test-jobs
+          - examples
           - test-workers
           - test-flow
           - test-logins
@@ -53,6 +56,11 @@ jobs:
           sudo apt-get update -qq
           sudo apt-get install -qq --no-install-recommends redis-server jq nagios-plugins-rabbitmq libnghttp2-14
           echo "$CONDA/condabin" >>"$GITHUB_PATH"  # installs RabbitMQ
+      - if: matrix.target == 'examples'
+        name: Install grpcurl
+        run: |
+          conda create -y -q -p "$RUNNER_TEMP/grpcurl" --override-channels -c conda-forge grpcurl
+          echo "$RUNNER_TEMP/grpcurl/bin" >>"$GITHUB_PATH"
       - name: make ${{ matrix.target }}
         env:
           TARGET: ${{ matrix.target }}

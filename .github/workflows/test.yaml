@@ -3,15 +3,19 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "11 1 * * *"
 permissions:
   contents: read
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
+    env:
+      TESTS_SHORT: ${{ github.event_name != 'schedule' && '1' || '' }}  # The long forms run every night.
     # .ci/run installs Debian's packages as root, and the tests of full disks mount file systems.
     container:
       image: python:${{ matrix.python }}-bookworm
@@ -29,7 +33,7 @@ jobs:
       - run: .ci/run check test docs test-slow
       # The lowest grpcio of the client has no wheels for later Pythons.
       - if: ${{ matrix.python == '3.11' }}
-        run: .ci/run installs
+        run: .ci/run installs comparison
   lowest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
