@@ -53,6 +53,7 @@ nav:
       - tutorials/worker.md
       - docker.md
       - comparison.md
+      - stability.md
   - Background jobs:
       - Run Celery:
           - celery.md
@@ -63,7 +64,10 @@ nav:
           - tutorials/celery.md
           - flow-control.md
           - unique-jobs.md
-      - Keep jobs through upgrades:
+      - Test:
+          - testing.md
+      - Deploy:
+          - production.md
           - long-jobs.md
       - Find and repair jobs:
           - finding-jobs.md

@@ -1,0 +1,40 @@
+"""The modules that docs/stability.md calls public keep their names, and the reference describes them."""
+
+import re
+from importlib import import_module
+
+import pytest
+
+from docs.generate.markdown import DOCS
+
+CONTRACTS = "accounts admin backups exchanges messaging mq queues streams vhosts"
+# A name that a release has had never leaves this table.
+PINNED = {
+    "sybline": "AccessError AckError AuthenticationError BatchPublishError Binding BlockingBroker BlockingConsumer "
+    "BlockingMessage BlockingPublisher Broker BrokerError Closed ClosedError Confirmation Consumer "
+    "DeadLetter Death ExchangeInfo Headers LoginRefused Message NotAllStored NotStored "
+    "PermissionDeniedError PublishError PublishKeywords QueueFacts QueueInfo RequestTimeoutError "
+    "SendingPublisher Skipped TokenExpiredError Unavailable UnavailableError connect",
+    "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
+    "sybline.celery.beat": "Scheduler",
+    "sybline.celery.transport": "Transport",
+    "sybline.dramatiq": "JobMiddleware SyblineBroker UnsupportedBrokerError",
+    "sybline.tracing": "instrument uninstrument",
+    "sybline.testing": "broker",
+    "sybline.testing.fixtures": "Job FixtureMember VirtualHost sybline_member sybline_vhost",
+    "sybline.v1": " ".join(f"{name}_pb2 {name}_pb2_grpc" for name in CONTRACTS.split()),
+}
+
+
+def test_the_manual_lists_the_public_modules() -> None:
+    assert re.findall(r"^\| `(sybline.*?)`", (DOCS / "stability.md").read_text(), re.MULTILINE) == list(PINNED)
+
+
+@pytest.mark.parametrize("module", PINNED)
+def test_public_module_exports_its_pinned_names_and_the_reference_has_them(module: str) -> None:
+    names = PINNED[module].split()
+    assert sorted(import_module(module).__all__) == sorted(names)
+    assert all(getattr(__import__(module, fromlist=names), name) for name in names)
+    reference = (DOCS / "reference/python.md").read_text() + (DOCS / "aliases.md").read_text()
+    described = {name for name in names if re.search(rf"{module}\.{name}\b|`{name.removesuffix('_grpc')}`", reference)}
+    assert described == set(names)
