@@ -71,6 +71,7 @@ nav:
           - long-jobs.md
       - Find and repair jobs:
           - finding-jobs.md
+          - job-page.md
           - retries.md
           - dead-letters.md
       - Scale workers:

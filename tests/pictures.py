@@ -13,7 +13,7 @@ from tests.integration.incident import Incident, delete_the_flood, select_the_ma
 from tests.support.amqp import serving_amqp
 from tests.support.browsers import chromium, open_page
 from tests.support.console_scene import PAGES, log_in, open_shop, serve_console, show
-from tests.support.job_scene import run_jobs
+from tests.support.job_scene import fail_a_job, run_jobs
 
 FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
 QUALITY: Final = 80
@@ -48,6 +48,7 @@ async def main() -> None:
                 await page.evaluate(FIX_ADDRESSES)
                 (FOLDER / f"{name}-{look}.webp").write_bytes(await take(page))
         await _picture_the_jobs(browser)
+        await _picture_a_job(browser)
         await _picture_the_incident(browser)
 
 
@@ -61,6 +62,18 @@ async def _picture_the_jobs(browser: Browser) -> None:
         await page.mouse.move(0, 0)
         await page.get_by_text("slower").wait_for()
         (FOLDER / "jobs-light.webp").write_bytes(await take(page))
+
+
+async def _picture_a_job(browser: Browser) -> None:
+    async with serving_amqp(cluster_id="shop-production") as amqp, serve_console(amqp.api) as address:
+        job_id, page = await fail_a_job(amqp), await open_page(browser, address)
+        await page.clock.set_fixed_time(amqp.api.clock.wall_ms() / 1000 + 180)
+        await page.set_viewport_size(DESK | {"height": 860})
+        await page.goto(f"/job?name=shop&id={job_id}")
+        await log_in(page)
+        await page.mouse.move(0, 0)
+        await page.get_by_text("Attempt 2").wait_for()
+        (FOLDER / "job-light.webp").write_bytes(await take(page))
 
 
 async def _picture_the_incident(browser: Browser) -> None:

@@ -21,6 +21,7 @@ Queues:
   PurgeMatching: "`queues purge orders --group acme --yes`"
   RunMatching: "`queues run-now orders --group acme --yes`"
   CancelByKey: "see [changing a job](../unique-jobs.md#changing-a-waiting-job)"
+  RescheduleMessages: "`queues reschedule orders --id 7340032 --delay 2h`"
   FreeKey: "`queues free-key orders booking-7`"
   ListJobFigures: "`queues jobs`"
   FindJobRuns: "`queues history`"

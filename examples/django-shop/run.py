@@ -1,4 +1,4 @@
-"""Starts a broker, two workers and customers, until Ctrl-C. Arguments are passed to `sybline dev`."""
+"""Starts a broker, two scheduling workers and customers, until Ctrl-C. Arguments are passed to `sybline dev`."""
 
 import itertools
 import json
@@ -33,8 +33,11 @@ def start(stack: ExitStack, *command: str, **options: Any) -> subprocess.Popen[b
 def place_orders() -> None:
     """Place an order each second, and a large merchant's burst each minute."""
     from shop.orders import place_order  # Django must be set up first.
+    from shop.tasks import sync_stock
 
     for second in itertools.count():
+        if second % 5 == 0:
+            sync_stock.delay()
         if second % 60 == 0:
             for _ in range(300):
                 place_order("megastore")
@@ -52,9 +55,11 @@ with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as data, ExitSta
     django.setup()
     call_command("migrate", run_syncdb=True, verbosity=0)
     for name in ("one", "two"):
-        start(running, "celery", "-q", "-A", "shop", "worker", "-c", "2", "-n", name, "-f", f"{data}/{name}.log")
+        flags = ("--beat", "-c", "2", "-n", f"{name}@%h", "-f", f"{data}/{name}.log", "-s", f"{data}/{name}.schedule")
+        start(running, "celery", "-q", "-A", "shop", "worker", *flags)
+    running.callback(settings.INCIDENT.unlink, missing_ok=True)  # A stopping worker would wait for the hung task.
     login = urlsplit(broker["amqp"])
     print(f"Open {broker['console']} as {login.username}, with the password {unquote(login.password)}", flush=True)
     print(f"Look at the page Jobs. The workers' logs are in {data}. Ctrl-C removes everything.")
-    print(f"To make one task slow and another fail, run: touch {settings.INCIDENT}", flush=True)
+    print(f"To make one task slow, one fail and one hang, run: touch {settings.INCIDENT}", flush=True)
     place_orders()

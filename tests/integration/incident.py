@@ -26,6 +26,7 @@ class Incident:
     """A terminal with the page's application, in front of one member."""
 
     def __init__(self, amqp: Amqp, directory: Path) -> None:
+        (directory := directory / "demo").mkdir()  # The frames of errors name it.
         self.api, self.directory = amqp.api, directory
         self._environment = {
             "PATH": f"{SYBLINE.parent}:{os.environ['PATH']}",
@@ -76,7 +77,7 @@ async def delete_the_flood(page: Page) -> None:
     largest = page.get_by_label("Largest groups and jobs").locator("tbody td")
     jobs = ["crm.sync", "302", "shop.send_invoice", "12"]
     await expect(largest).to_contain_text(["acme", "305", "globex", "7", "initech", "2", *jobs])
-    await page.get_by_role("link", name="acme").click()
+    await page.get_by_role("link", name="acme", exact=True).click()
     await expect(page.get_by_text("The first 50 that match. There may be more.")).to_be_visible()
     await page.get_by_label("Search messages").press("End")
     await page.keyboard.type(" job:crm.sync")

@@ -352,11 +352,11 @@ async def test_queue_is_created_with_options_and_shows_delivery_settings(page: P
         delivery = page.get_by_label("Delivery")
         await expect(delivery).to_contain_text("Scheduled1Blocked1Overflowdrop_oldestMessage TTL90mMax priority5")
         for body, text in (
-            ("second", r"blockedExpires.*Priority3GroupannRouting keyjobs"),
+            ("second", r"blockedGroupann.*Expires.*Priority3Routing keyjobs"),
             ("later", r"scheduledDue\d"),
         ):
             await page.get_by_role("button", name=body).click()
-            await expect(page.locator("tr.full dl").filter(has_text=re.compile(text))).to_be_visible()
+            await expect(page.locator("tr.full").filter(has_text=re.compile(text))).to_be_visible()
         await page.get_by_role("button", name="Options").click()
         await page.locator("[name=single_active_consumer]").uncheck()
         await fill(page, "Change", "The options were updated.", message_ttl_ms="", retry_delay_ms="5.0 sec")

@@ -32,14 +32,14 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
     await page.keyboard.press("Enter")
     cells = page.locator(".messages tbody tr:visible td")
     await expect(cells).to_contain_text(
-        ["1", "shop.send_invoiceglobex-6", "globex", "send_invoice('globex', 6)", "blocked"]
+        ["1", "shop.send_invoiceglobex-6", "globex", "send_invoice('globex', 6)", "waiting"]
     )
     with incident.running_worker():
         await incident.wait_for_dead_letters()
         await select_the_mail_errors(page)
         await expect(page.locator(".messages .preview small")).to_contain_text([MAIL_ERROR] * 12)
         await expect(page.locator(".messages tr:not(.full) td:last-child")).to_have_text(["1"] * 12)  # Failed
-        (tmp_path / "mail-server-is-up").touch()
+        (incident.directory / "mail-server-is-up").touch()
         await page.get_by_role("button", name="Redrive matching").click()
         await expect(page.get_by_role("dialog")).to_contain_text("Matching in reports-dlq: 12 messages.")
         await fill(page, "Redrive", "12 messages moved.")
@@ -77,13 +77,14 @@ async def test_partial_counts_say_so_and_users_texts_stay_text(
     await expect(page.get_by_text("These counts cover only the first 2 of 5 messages.")).to_be_visible()
     await page.get_by_role("button", name="Count all").click()
     await expect(page.get_by_text("cover only")).to_be_hidden()
-    for link in await page.get_by_role("link", name="<img src=x").all():
+    links = page.get_by_label("Largest groups and jobs").get_by_role("link", name="<img src=x")
+    for link in await links.all():
         await link.click()
         await expect(
-            page.locator(".messages :is(.job > *, td.group, .preview small)").filter(has_text=HOSTILE)
+            page.locator(".messages :is(.job a > *, td.group, .preview small)").filter(has_text=HOSTILE)
         ).to_have_count(4)
         await expect(page.get_by_text("All that match: 1.")).to_be_visible()
-    assert await page.get_by_role("link", name="<img src=x").count() == 3
+    assert await links.count() == 3
     await page.get_by_label("Search messages").fill("state:stuck")
     await page.keyboard.press("Enter")
     await expect(page.get_by_text("There is no state stuck.")).to_be_visible()
@@ -123,7 +124,8 @@ async def test_actions_use_the_typed_search_and_stop_at_the_confirmed_number(pag
 async def test_member_without_types_of_errors_still_lists_their_texts(
     page: Page, api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.delitem(message_filter._FIELDS, "error_type")
+    for field in ("cause", "error_type"):
+        monkeypatch.delitem(message_filter._FIELDS, field)
     async with connect(api) as broker:
         await broker.create_queue("q")
         await broker.publish("q", b"job", headers={"x-exception-message": "KeyError: 'vat'"})
@@ -250,7 +252,7 @@ async def test_selected_rows_are_run_now_deleted_and_redriven(page: Page, api: A
         await page.get_by_label("Select message 2").check()
         await page.get_by_role("button", name="Redrive selected").click()
         await fill(page, "Redrive", "1 message moved.")
-        await expect(page.locator("button.body")).to_have_text(["expired 1", "expired 3"])
+        await expect(page.locator("button.body")).to_have_text(["expired 3", "expired 1"])
 
 
 async def test_jobs_that_fail_or_slow_down_now_come_first_and_lead_to_their_messages(page: Page, amqp: Amqp) -> None:
@@ -306,23 +308,45 @@ async def test_dead_letters_page_filters_and_sorts_and_counts_every_reason(page:
     await expect(page.get_by_text("All that match: 1.")).to_be_visible()
 
 
-async def test_waiting_jobs_are_replaced_cancelled_and_run_now(page: Page, api: Api) -> None:
+async def test_page_of_a_job_follows_it_and_its_frames_and_worker_stay_text(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("q", dead_letters=True)
+        await broker.publish("q", b"[[1], {}, {}]", headers={"task": "mail", "id": f"a&b#{HOSTILE}"})
+        async with broker.consume("q", client_name=HOSTILE) as consumer:
+            message = await consumer.receive()
+            await log_in(page)
+            await search(page, "mail")
+            await expect(page.locator(".preview")).to_contain_text(f"on {HOSTILE} since")
+            await page.get_by_role("link", name="mail").click()
+            await expect(page.locator(".part dd").first).to_have_text(HOSTILE)
+            await expect(page.locator(".part code")).to_contain_text(f"SIGKILL 'a&b#{HOSTILE}'")
+            await message.reject(error=f"KeyError\n  at {HOSTILE}:1 in f")
+    await expect(page.locator(".part pre")).to_have_text(f"at {HOSTILE}:1 in f")
+    await page.get_by_role("button", name="Redrive").click()
+    await fill(page, "Redrive", "1 message moved.")
+    await expect(page.locator(".state")).to_have_text("waiting")
+
+
+async def test_waiting_jobs_are_rescheduled_cancelled_and_run_now(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")
         for key in "abc":
-            await broker.publish("q", b"old", delay="1d", unique_key=key, unique_until="ack")
+            await broker.publish("q", f"job {key}".encode(), delay="1d", unique_key=key, unique_until="ack")
         await log_in(page)
         await move_to(page, "/queues?name=q")
         for change, said, fields in (
             ("cancel", "1 message cancelled.", {"key": "a"}),
             ("free", "The key is free now.", {"key": "b"}),
-            ("replace", "The new message is stored.", {"key": "c", "body": "newer", "delay": "600"}),
         ):
             await page.get_by_role("button", name="Edit a job").click()
             await page.locator("dialog [name=change]").select_option(change)
             await fill(page, "Apply", said, **fields)
-        await page.get_by_label("Search messages").fill("newer")
+        await page.get_by_label("Search messages").fill("job c")
         await page.keyboard.press("Enter")
+        await expect(page.get_by_text("All that match: 1.")).to_be_visible()
+        await page.get_by_role("button", name="job c").click()
+        await page.get_by_role("button", name="Reschedule", exact=True).click()
+        await fill(page, "Reschedule", "1 message rescheduled.", delay="600")
         await page.get_by_role("button", name="Run matching now").click()
         await fill(page, "Run now", "1 message made ready.")
         info = await broker.queue_info("q")

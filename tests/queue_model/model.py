@@ -92,6 +92,7 @@ class Model(Messages):
             c.FreeKey: self._free_key,
             c.FreeLeasedKey: self._free_leased_key,
             c.RunNow: self._run_now,
+            c.Reschedule: self._reschedule,
             c.Purge: self._purge,
             c.Redrive: self._redrive,
             c.Subscribe: self.subscriptions.subscribe,
@@ -467,6 +468,12 @@ class Model(Messages):
         for message in oldest:
             message.takes_key = False
         return len(oldest)
+
+    def _reschedule(self, queue: Queue, command: c.Reschedule) -> int:
+        chosen = [m for each in _ids(command.positions) for m in queue.in_state(SCHEDULED, DELAYED) if m.id == each]
+        for message in chosen:
+            message.due_ms = message.latest_due_ms = self.timer_ms + command.delay_ms
+        return len(chosen)
 
     def _run_now(self, queue: Queue, command: c.RunNow) -> int:
         chosen = [m for each in _ids(command.positions) for m in queue.in_state(SCHEDULED, DELAYED) if m.id == each]

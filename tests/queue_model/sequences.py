@@ -247,7 +247,9 @@ class Sequence:
         name = self._queue(rng)
         messages = self.model.queues[name].messages if name in self.model.queues else []
         if rng.random() < 0.4:
-            self._apply(c.RunNow(self.root, name, ranges_of(m.id for m in messages if m.id and rng.random() < 0.6)))
+            ids = ranges_of(m.id for m in messages if m.id and rng.random() < 0.6)
+            later = c.Reschedule(self.root, name, ids, rng.choice((1, 700, 20_000)))
+            self._apply(rng.choice((c.RunNow(self.root, name, ids), later)))
             return
         for digest in rng.sample(list(DIGESTS), 2):
             self._apply(rng.choice((c.CancelByKey, c.FreeKey, c.FreeLeasedKey))(self.root, name, digest))

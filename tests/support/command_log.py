@@ -96,6 +96,7 @@ from sybline.state_machine.commands import (
     ReplaceRole,
     Replay,
     ReplayedMessage,
+    Reschedule,
     ResetAccess,
     ResetReader,
     ResumeConsumer,
@@ -502,6 +503,8 @@ class CommandLog:
             if rng.random() < 0.35:
                 kinds = [each for each in (CancelByKey, FreeKey, FreeLeasedKey) if each.since <= self._machine.version]
                 by_key = rng.choice(kinds)(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
+                if self._machine.version >= versions.RESCHEDULING and rng.random() < 0.25:
+                    return Reschedule(caller, queue, ranges_of(self._some_positions()), rng.choice((1, 5_000)))
                 return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))
             rule = dict(rng.sample(_UNIQUE_RULES, rng.randint(0, 2)))
             if rng.random() < 0.3:

@@ -322,6 +322,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.FreeKey(root, "q", bytes(16)))
         log.apply(c.FreeLeasedKey(root, "q", bytes(16)))
         log.apply(c.RunNow(root, "q", ()))
+        log.apply(c.Reschedule(root, "q", (), 1))
         log.apply(c.FreeUniqueKeys(root, "q", ()))
         log.apply(c.EnqueueBatch((single, single, single)))
         ids = log.fetch(root, "q")

@@ -21,6 +21,26 @@ JOBS: Final = {
 }
 
 
+async def fail_a_job(amqp: Amqp) -> str:
+    """Let both attempts of a job fail, and return its id."""
+    api, job_id = amqp.api, "5f0c1c9e-7a41-4d0b-9a55-0c6f3f1d2b77"
+    api.log.configuration = structs.replace(api.log.configuration, members=api.log.configuration.members[:1])
+    errors = (
+        "ConnectionError: the mail server is busy\n  at shop/tasks.py:28 in send_invoice",
+        "KeyError: 'id'\n  at shop/customers.py:12 in read_address\n  at shop/tasks.py:31 in send_invoice",
+    )
+    async with connect(api) as broker:
+        await broker.create_queue("shop", job_history="7d", max_attempts=2, dead_letters=True)
+        await broker.publish("shop", b"[[10417], {}, {}]", {"task": FAILING, "id": job_id}, group="bakery")
+        async with broker.consume("shop", client_name="billing@node-7") as consumer:
+            for error in errors:
+                message = await consumer.receive()
+                api.log.advance(1.2)
+                await message.nack(error=error)
+    await api.server.services.gate.multiplexer.jobs.recorder.flush()
+    return job_id
+
+
 async def run_jobs(amqp: Amqp, *, minutes: int) -> None:
     """Run the jobs, and leave one of SLOWER running and two waiting."""
     api, chance, order = amqp.api, random.Random(SEED), 10_400

@@ -8,7 +8,7 @@ INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"]}}
 DATABASES["default"]["OPTIONS"] = {"timeout": 60}  # All processes take turns to write.
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-INCIDENT = Path(os.environ["SHOP_DATABASE"]).with_name("incident")  # While this file exists, two tasks misbehave.
+INCIDENT = Path(os.environ["SHOP_DATABASE"]).with_name("incident")  # While this file exists, three tasks misbehave.
 
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
 CELERY_TASK_DEFAULT_QUEUE = "shop"

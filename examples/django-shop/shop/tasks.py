@@ -37,6 +37,13 @@ def update_report(merchant: str) -> int:
     return Order.objects.filter(merchant=merchant, is_paid=True).count()
 
 
+@shared_task(unique=True)
+def sync_stock() -> None:
+    """Ask the warehouse for its stock. During an incident it does not answer, and this task hangs."""
+    while settings.INCIDENT.exists():
+        time.sleep(0.5)
+
+
 @shared_task(bind=True)
 def count_unpaid(self: Task) -> None:
     """Log the number of unpaid orders. Every worker schedules it, and each occurrence runs once."""

@@ -234,6 +234,7 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("CancelByKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k", "unacked_only": True}, "BatchAck"),
+        ("RescheduleMessages", {"ids": [1], "delay_ms": 1}, "PurgeQueue"),
         ("RunMatching", {"all": True}, "PeekQueue"),
         ("PurgeMatching", {"filter": pb.MessageFilter(group="a")}, "PeekQueue"),
         ("RedriveMatching", {"filter": pb.MessageFilter(group="a")}, "RedriveQueue"),

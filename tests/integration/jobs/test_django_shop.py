@@ -4,12 +4,14 @@ import asyncio
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
-from playwright.async_api import expect
+from playwright.async_api import Page, expect
 
 from sybline.v1 import queues_pb2 as pb
+from tests.support import on_call
 from tests.support.admin_cli import ask
 from tests.support.browsers import chromium, open_page
 from tests.support.cluster import ADMIN_PASSWORD, ROOT
@@ -23,7 +25,11 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_console(tmp_path: Path) -> None:
     async def has_traffic() -> bool:
         queues = (await ask(f"127.0.0.1:{ports['grpc']}", "Queues.ListQueues", pb.ListQueuesRequest())).queues
-        return any(each.dead_letter_queue == "shop-dlq" and each.totals.duplicates for each in queues)
+        jobs = (await ask(f"127.0.0.1:{ports['grpc']}", "Queues.ListJobFigures", pb.ListJobFiguresRequest())).jobs
+        has_usual_time = any(each.job == "shop.tasks.sync_stock" and each.done for each in jobs)
+        return has_usual_time and any(
+            each.dead_letter_queue == "shop-dlq" and each.totals.duplicates for each in queues
+        )
 
     (password := tmp_path / "password").write_text(ADMIN_PASSWORD)
     ports = {name: free_port() for name in ("grpc", "http", "peer", "console")}
@@ -35,8 +41,9 @@ async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_con
             assert ADMIN_PASSWORD.encode() in await asyncio.to_thread(shop.stdout.readline)
             await wait_until(has_traffic, what="a report is dropped", poll_s=1)
             _, last = [await asyncio.to_thread(shop.stdout.readline) for _ in range(2)]
+            deployed = time.strftime("%Y-%m-%dT%H:%M:%S")
             await asyncio.to_thread(subprocess.run, last.decode().partition("run: ")[2], shell=True, check=True)
-            await find_the_incident(f"http://127.0.0.1:{ports['console']}")
+            await find_the_incident(f"http://127.0.0.1:{ports['console']}", deployed)
             children = subprocess.check_output(["pgrep", "-P", str(shop.pid)], text=True).split()
         finally:
             shop.terminate()
@@ -45,7 +52,7 @@ async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_con
     assert not [pid for pid in children if Path("/proc", pid).exists()], "they outlive their data"
 
 
-async def find_the_incident(console: str) -> None:
+async def find_the_incident(console: str, deployed: str) -> None:
     """Follow "Which job is slow or failing?" of docs/console.md. Each job is two clicks from the overview."""
     async with chromium() as browser:
         page = await open_page(browser, console)
@@ -73,3 +80,17 @@ async def find_the_incident(console: str) -> None:
 
         calls = await wait_until(find_running, what="a charge runs", poll_s=0.5)
         assert re.search(r"charge\('\w+', \d+\)", calls[0])
+        await answer_the_four_questions(page, deployed)
+
+
+async def answer_the_four_questions(page: Page, deployed: str) -> None:
+    line = await on_call.find_broken_line(page, "send_invoice", ROOT / "examples/django-shop/shop/tasks.py")
+    assert line.startswith("raise PermissionError")
+    assert await on_call.list_failures_since(page, "send_invoice", deployed)
+    assert not await on_call.list_failures_since(page, "send_invoice", "2999-01-01T00:00:00")
+    await on_call.expect_done(page, "charge", "megastore")
+    worker, command = await on_call.find_hung_worker(page, "sync_stock")
+    assert re.fullmatch(r"(one|two)@.+", worker)
+    assert command == f"celery -A APP control terminate SIGKILL {page.url.rpartition('id=')[2]}"
+    await page.get_by_role("link", name="Schedules").click()
+    await expect(page.get_by_role("row", name="unpaid-orders")).to_be_visible()

@@ -57,6 +57,7 @@ _PAGES: Final = (
     "overview",
     "queues",
     "jobs",
+    "job",
     "search",
     "exchanges",
     "policies",

@@ -92,6 +92,7 @@ class History:
         For a stream, `out` is always None.
         """
         known, counts = self._queues[queue.name], queue.counts
+        options = queue.effective_options if queue.HasField("effective_options") else queue.options
         troubles = self.troubles(queue)
         trend = list(known.ready)[-_TREND:]
         if trend.count(trend[0]) == len(trend):
@@ -109,6 +110,7 @@ class History:
             "scheduled": counts.scheduled,
             "blocked": counts.blocked,
             **({"held_by": describe_delivery_throttle(queue)} if describe_delivery_throttle(queue) else {}),
+            **({"has_history": True} if options.job_history_ms else {}),
             "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out and not queue.HasField("stream") else None,

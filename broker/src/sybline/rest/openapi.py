@@ -78,6 +78,7 @@ _REQUIRED: Final = {
     "sybline.v1.PromoteMemberRequest": "id expected_version",
     "sybline.v1.PurgeMatchingRequest": "name",
     "sybline.v1.RunMatchingRequest": "name",
+    "sybline.v1.RescheduleMessagesRequest": "name ids delay_ms",
     "sybline.v1.CancelByKeyRequest": "name unique_key",
     "sybline.v1.FreeKeyRequest": "name unique_key",
     "sybline.v1.PurgeQueueRequest": "name",
@@ -156,6 +157,8 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "routing_key": "orders",
     "size": 100_000,
     "unique_key": "booking-7",
+    "RescheduleMessagesRequest.ids": ["7340032"],
+    "RescheduleMessagesRequest.delay_ms": "60000",
     "username": "shop",
 }
 _DELETING: Final = ("Clear", "Delete", "Release", "Remove", "UserInformation")  # Name prefixes of destructive requests.

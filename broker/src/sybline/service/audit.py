@@ -33,6 +33,7 @@ _AUDITED: Final = frozenset(
         commands.FreeKey,
         commands.CancelByKey,
         commands.RunNow,
+        commands.Reschedule,
         commands.Redrive,
         commands.Replay,
         commands.ResetReader,
@@ -76,6 +77,7 @@ _LOGGED_FIELDS: Final = (
     "queue",
     "target",
     "offset",
+    "delay_ms",
     "routing_key",
     "kind",
     "alternate",
@@ -123,7 +125,9 @@ def audit_change(
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
-    if isinstance(command, commands.Purge | commands.Redrive | commands.RunNow | commands.CancelByKey):
+    if isinstance(
+        command, commands.Purge | commands.Redrive | commands.RunNow | commands.Reschedule | commands.CancelByKey
+    ):
         changed |= _describe_messages(reply, scan or ScanAudit({}))
     if (
         isinstance(command, commands.DeclareQueue | commands.ConfigureQueue)

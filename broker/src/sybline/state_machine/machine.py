@@ -147,6 +147,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.FreeKey: waiting_jobs.decide_free_key,
     commands.FreeLeasedKey: waiting_jobs.decide_free_leased_key,
     commands.RunNow: waiting_jobs.decide_run_now,
+    commands.Reschedule: waiting_jobs.decide_reschedule,
     commands.Purge: queues.decide_purge,
     commands.Redrive: redrive.decide_redrive,
     commands.RouteDeadLetters: unparking.decide_route_dead_letters,

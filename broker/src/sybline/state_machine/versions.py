@@ -129,6 +129,7 @@ LONG_DELAYS: Final = 8  # A publish can be delayed by two years (F-1).
 PRIORITIES_IN_GROUPS: Final = 8  # A group with several slots delivers its highest priority first (F-17).
 KEYS_FREED_BEFORE_ACKS: Final = 8  # A transaction frees unique keys before its publishes, and acks after them (O-6).
 KEYS_FREED_BEFORE_RESULTS: Final = 9  # A worker can free the key of an unacked message from any session (F-23).
+RESCHEDULING: Final = 9  # The due time of a scheduled or delayed message can be changed (F-24).
 
 # --- release 0.9.0 ---
 INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for the denied one.

@@ -21,7 +21,7 @@ _NAME_BYTES_MAX: Final = 100  # Of a file or a function, so that the innermost f
 _AT: Final = "\n  at "
 _FRAME: Final = re.compile(r".+:\d+ in .+")
 _INSTALLED: Final = re.compile(r"/(?:site|dist)-packages/([^/]+)")
-_STANDARD_LIBRARY: Final = re.compile(r"/lib(?:64)?/(?:python|pypy)3[^/]*/|/Lib/|^<frozen ")
+_STANDARD_LIBRARY: Final = re.compile(r"/lib(?:64)?/(?:python|pypy)3[^/]*/|/Lib/|^<")
 _OWN_FOLDER: Final = f"{Path(__file__).parents[1].as_posix()}/"
 # These packages call jobs, or wrap them.
 _RUNNERS: Final = frozenset(
@@ -78,12 +78,15 @@ def split_error(text: str) -> tuple[str, list[str]]:
 
 
 def _select_application(frames: Sequence[Frame]) -> list[Frame]:
-    """Return the frames that are not installed, and those of the first package that a runner has called.
+    """Return the frames that are not installed, or else those of the first package that a runner has called.
 
     That package is the application, if it was installed like a library.
     """
-    packages = [(package, each) for each in frames if (package := _find_package(each.path)) is not None]
-    return [each for package, each in packages if package in ("", packages[0][0])]
+    by_package: dict[str, list[Frame]] = {}
+    for each in frames:
+        if (package := _find_package(each.path)) is not None:
+            by_package.setdefault(package, []).append(each)
+    return by_package.get("") or next(iter(by_package.values()), [])
 
 
 def _find_package(path: str) -> str | None:

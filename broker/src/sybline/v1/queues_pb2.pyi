@@ -928,6 +928,22 @@ class PurgeMatchingResponse(_message.Message):
     kept_encoded: int
     def __init__(self, purged: _Optional[int] = ..., kept: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ..., kept_encoded: _Optional[int] = ...) -> None: ...
 
+class RescheduleMessagesRequest(_message.Message):
+    __slots__ = ("name", "ids", "delay_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    delay_ms: int
+    def __init__(self, name: _Optional[str] = ..., ids: _Optional[_Iterable[int]] = ..., delay_ms: _Optional[int] = ...) -> None: ...
+
+class RescheduleMessagesResponse(_message.Message):
+    __slots__ = ("rescheduled",)
+    RESCHEDULED_FIELD_NUMBER: _ClassVar[int]
+    rescheduled: int
+    def __init__(self, rescheduled: _Optional[int] = ...) -> None: ...
+
 class RunMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "count", "all", "ids")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -98,6 +98,10 @@ class QueuesStub:
                 '/sybline.v1.Queues/RunMatching',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.FromString)
+        self.RescheduleMessages = channel.unary_unary(
+                '/sybline.v1.Queues/RescheduleMessages',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.RescheduleMessagesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.RescheduleMessagesResponse.FromString)
         self.CancelByKey = channel.unary_unary(
                 '/sybline.v1.Queues/CancelByKey',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.CancelByKeyRequest.SerializeToString,
@@ -328,6 +332,13 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RescheduleMessages(self, request, context):
+        """Changes when scheduled or delayed messages are due, and nothing else. Needs PurgeQueue, and state version 9.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CancelByKey(self, request, context):
         """Delete the messages that take a unique key, except unacked ones. It needs no scan.
         """
@@ -547,6 +558,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.RunMatching,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.SerializeToString,
+            ),
+            'RescheduleMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.RescheduleMessages,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.RescheduleMessagesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.RescheduleMessagesResponse.SerializeToString,
             ),
             'CancelByKey': grpc.unary_unary_rpc_method_handler(
                     servicer.CancelByKey,
@@ -1170,6 +1186,32 @@ class Queues:
             '/sybline.v1.Queues/RunMatching',
             sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.RunMatchingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def RescheduleMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/RescheduleMessages',
+            sybline_dot_v1_dot_queues__pb2.RescheduleMessagesRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.RescheduleMessagesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -3,19 +3,24 @@
 from typing import Final
 
 from sybline import limits
+from sybline.errors import Overloaded
 from sybline.service.call import Call
 from sybline.service.error_mapping import queue_not_found
+from sybline.service.errors import CallError
 from sybline.service.job_figures import Gap, JobSums
+from sybline.service.job_warnings import WarningFinder, format_age
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
+from sybline.state_machine.permissions.privileges import SEE_JOB_FIGURES
 from sybline.state_machine.vhosts.names import name_of
 from sybline.telemetry import job_counts
 from sybline.telemetry.job_counts import Minute
 from sybline.v1 import queues_pb2 as pb
 
 _NAMED_QUEUES_MAX: Final = 3
+_EXAMINING_S: Final = 2.0
 _GAP_TEXTS: Final = {
     "first_count": "The figures of {queues} cover only the last {age}.",
     "member_missing": "Member {member} has not reported, so the jobs that it delivered are missing.",
@@ -30,39 +35,75 @@ class JobFigureMethods:
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context = services.api_context
+        self._services = services
         self._gate = services.gate
         self._figures = services.job_figures
 
     async def list_job_figures(self, call: Call, request: pb.ListJobFiguresRequest) -> bytes:
         """Return the last hour of each job name, worst first."""
-        names = await self._list_queues(call, request.name)
+        names, uncounted = await self._list_queues(call, request.name)
         response = pb.ListJobFiguresResponse(queues=names, now_ms=self._api_context.clock.wall_ms())
+        by_queue: dict[str, dict[str | None, pb.JobFigures]] = {name: {} for name in (*names, *uncounted)}
         if names:
             keys = set(map(call.caller.queue_key, names))
             sums, gaps = await self._figures.read(call, keys, with_minutes=request.with_minutes)
-            jobs = [_describe(name_of(queue), name, each) for (queue, name), each in sums.items()]
-            jobs.sort(key=lambda job: (-job.failed, -job.retried, -job.run.p95_ms, job.queue, job.job))
-            response.jobs.extend(jobs[: limits.JOB_FIGURES_LISTED_MAX])
-            response.total = len(jobs)
+            for (queue, name), each in sums.items():
+                by_queue[name_of(queue)][name] = _describe(name_of(queue), name, each)
             response.gaps.extend(_describe_gap(each, response.now_ms) for each in gaps)
+        if request.with_warnings and (left := await self._add_warnings(call, by_queue)):
+            text = f"The member is busy, so it has not looked for waiting or hung jobs in {_name_queues(left)}."
+            response.gaps.add(kind="not_examined", text=text)
+        jobs = [job for each in by_queue.values() for job in each.values()]
+        jobs.sort(key=lambda job: (-job.failed, not job.warnings, -job.retried, -job.run.p95_ms, job.queue, job.job))
+        response.jobs.extend(jobs[: limits.JOB_FIGURES_LISTED_MAX])
+        response.total = len(jobs)
         return response.SerializeToString()
 
-    async def _list_queues(self, call: Call, name: str) -> list[str]:
-        """Return the queues with figures. Names come from messages, so the caller must be allowed to peek."""
+    async def _add_warnings(self, call: Call, by_queue: dict[str, dict[str | None, pb.JobFigures]]) -> list[str]:
+        """Add warnings to the jobs, and jobs that have only warnings. Return the queues that were not examined."""
+        finder, left = WarningFinder(self._services, call), list[str]()
+        ends_s = max(call.remaining_s() - _EXAMINING_S, call.remaining_s() / 2)
+        for queue, jobs in by_queue.items():
+            if call.remaining_s() < ends_s:
+                left.append(queue)
+                continue
+            p95_ms = {job.job: job.run.p95_ms for job in jobs.values() if job.run.count and not job.others}
+            try:
+                with self._services.scanner.admit():
+                    warnings = await finder.examine(queue, p95_ms)
+            except (Overloaded, CallError):  # The latter if the queue has just been deleted.
+                left.append(queue)
+                continue
+            for name, state, count, text in warnings:
+                job = jobs.setdefault(name, pb.JobFigures(queue=queue, job=name))
+                job.warnings.add(job_state=state, jobs=count, text=text)
+        return left
+
+    async def _list_queues(self, call: Call, name: str) -> tuple[list[str], list[str]]:
+        """Return the queues with figures that the caller may see, and the others that it may peek at.
+
+        Names come from messages, so they need the permission to peek. A monitoring user has them in the metrics anyway.
+        """
         machine = self._api_context.machine
         if name:
             check_queue_name(name, field="name")
-            vhost = await self._gate.catch_up_and_authorize(call, PerformAction(Action.PEEK_QUEUE, (name,)))
-            if not machine().queue_number(vhost.queue_key(name)):
-                raise queue_not_found(name)
-        else:
-            vhost = await self._gate.read_vhost(call)
-        counted = (
-            each
-            for each in ([name] if name else vhost.queue_names())
-            if machine().has_job_figures(vhost.queue_key(each))
-        )
-        return [each for each in counted if vhost.may(call.caller.user, PerformAction(Action.PEEK_QUEUE, (each,)))]
+        vhost = await self._gate.read_vhost(call)
+        sees_all = vhost.may(call.caller.user, SEE_JOB_FIGURES)
+        if name and not sees_all:
+            await self._gate.authorize(call, Action.PEEK_QUEUE, (name,))
+        if name and not machine().queue_number(vhost.queue_key(name)):
+            raise queue_not_found(name)
+
+        def may_peek(queue: str) -> bool:
+            return vhost.may(call.caller.user, PerformAction(Action.PEEK_QUEUE, (queue,)))
+
+        counted, others = list[str](), list[str]()
+        for each in [name] if name else vhost.queue_names():
+            if machine().has_job_figures(key := vhost.queue_key(each)):
+                counted.append(each)
+            elif machine().count_messages(key):
+                others.append(each)
+        return [each for each in counted if sees_all or may_peek(each)], list(filter(may_peek, others))
 
 
 def _describe(queue: str, name: str | None, sums: JobSums) -> pb.JobFigures:
@@ -97,11 +138,13 @@ def _describe_minute(minute: Minute) -> pb.JobMinute:
     )
 
 
+def _name_queues(names: list[str]) -> str:
+    more = len(names) - _NAMED_QUEUES_MAX
+    return ", ".join(names[:_NAMED_QUEUES_MAX]) + (f" and {more} more queues" if more > 0 else "")
+
+
 def _describe_gap(gap: Gap, now_ms: int) -> pb.JobFiguresGap:
-    queues = ", ".join(map(name_of, gap.queues[:_NAMED_QUEUES_MAX]))
-    if len(gap.queues) > _NAMED_QUEUES_MAX:
-        queues += f" and {len(gap.queues) - _NAMED_QUEUES_MAX} more queues"
-    age = f"{gap.age_s // 60:.0f} min" if gap.age_s >= 60 else f"{gap.age_s:.0f} s"
-    text = _GAP_TEXTS[gap.kind].format(member=gap.member, age=age, queues=queues)
+    queues = _name_queues(list(map(name_of, gap.queues)))
+    text = _GAP_TEXTS[gap.kind].format(member=gap.member, age=format_age(gap.age_s), queues=queues)
     since_ms = 0 if gap.kind == "member_missing" else now_ms - round(gap.age_s * 1000)
     return pb.JobFiguresGap(kind=gap.kind, member=gap.member, since_ms=since_ms, text=text)

@@ -1,4 +1,4 @@
-"""The message methods of sybline.v1.Queues: peek, purge and redrive."""
+"""The message methods of sybline.v1.Queues: peek, purge, reschedule and redrive."""
 
 from collections.abc import Iterable, Sequence
 from itertools import islice
@@ -20,9 +20,9 @@ from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
 from sybline.service.message_filter import MessageFilter
 from sybline.service.scans import Scan
-from sybline.service.validation import check_idempotency_key, check_queue_name, invalid
+from sybline.service.validation import check_idempotency_key, check_known_fields, check_queue_name, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.commands import PositionRange, Purge, Redrive
+from sybline.state_machine.commands import PositionRange, Purge, Redrive, Reschedule
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.peeking import PeekedMessage
@@ -159,6 +159,19 @@ class MessageAdministration:
         assert isinstance(reply, Moved)
         kept = self._api_context.machine().existing_message_ids(call.caller.queue_key(request.name), positions)
         return pb.PurgeQueueResponse(purged=reply.count, kept_ids=kept).SerializeToString()
+
+    async def reschedule_messages(self, call: Call, request: pb.RescheduleMessagesRequest) -> bytes:
+        """Change when scheduled or delayed messages are due (F-24)."""
+        check_known_fields(request, "request")
+        check_queue_name(request.name, field="name")
+        if not (positions := parse_message_ids(request.ids)):
+            raise invalid("ids", "name the messages to reschedule in ids")
+        if not 0 < request.delay_ms <= limits.DELAY_MS_MAX:
+            raise invalid("delay_ms", "delay_ms must be 1 to {}, not {}", limits.DELAY_MS_MAX, request.delay_ms)
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        reply = await self._gate.execute(call, Reschedule(call.caller, request.name, positions, request.delay_ms))
+        assert isinstance(reply, Moved)
+        return pb.RescheduleMessagesResponse(rescheduled=reply.count).SerializeToString()
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
         """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.

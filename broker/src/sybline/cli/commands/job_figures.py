@@ -14,9 +14,9 @@ _PRECISE_MS: Final = range(1_000, 120_000)  # Whole seconds or minutes would hid
 
 async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the figures of one queue, or of all, and what they lack."""
-    request = pb.ListJobFiguresRequest(name=arguments.name)
+    request = pb.ListJobFiguresRequest(name=arguments.name, with_warnings=True)
     response: pb.ListJobFiguresResponse = await client.call_version_gated("Queues.ListJobFigures", request)
-    if not response.queues:
+    if not (response.queues or response.jobs):
         subject = f"queue {arguments.name} has no" if arguments.name else "no queue that you may peek at has"
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name or 'QUEUE')}"
         return CommandResult(response, f"{subject} job figures; turn them on with `{command} --job-figures always`")
@@ -39,6 +39,7 @@ def _describe(job: pb.JobFigures, *, with_queue: bool) -> dict[str, str]:
         "WAIT P95": _format_time(job.wait, job.wait.p95_ms),
         "RUN P50": _format_time(job.run, job.run.p50_ms),
         "RUN P95": _format_time(job.run, job.run.p95_ms),
+        "NOW": "; ".join(each.text for each in job.warnings),
     }
 
 

@@ -225,7 +225,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "FAILED": str(count_failures(message)),
         "REASON": _describe_dead_letter_reasons(message),
         "ERROR": format_body_preview(message.error.encode(), _BODY_CHARACTERS),
-        "RAISED AT": message.frames[0] if message.frames else "",
+        "RAISED AT": message.frames[0] if message.job and message.frames else "",
         "DUE": _time_until(message.ready_at_ms, now_ms),
         "EXPIRES": _time_until(message.expires_at_ms, now_ms),
         "PRIORITY": _format_nonzero(message.priority),

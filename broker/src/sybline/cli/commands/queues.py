@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
-from sybline.cli.commands import job_figures, job_history, purging, queue_messages, waiting_jobs
+from sybline.cli.commands import job_figures, job_history, job_page, purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
@@ -331,6 +331,13 @@ QUEUES.command(
     examples=_SCAN_HELP,
 )(queue_messages.count)
 QUEUES.command(
+    "job",
+    "show what happened to one job: its state, error, worker and attempts",
+    _NAME,
+    argument("job_id", metavar="JOB_ID", help="the id that its framework has given it, such as a Celery task's"),
+    may_watch=True,
+)(job_page.show_job)
+QUEUES.command(
     "jobs",
     "show outcomes, wait and run time of each job name in the last hour",
     argument("name", nargs="?", default="", metavar="QUEUE", help="show only those of this queue"),
@@ -370,6 +377,13 @@ QUEUES.command(
     confirm="Run waiting messages of queue {name} now?",
     preview=waiting_jobs.preview_run_now,
 )(waiting_jobs.run_now)
+QUEUES.command(
+    "reschedule",
+    "change when scheduled or delayed messages are due, and keep their bodies and headers",
+    _NAME,
+    _IDS,
+    argument("--delay", required=True, metavar="DURATION", help="they are due after this time from now, such as 2h"),
+)(waiting_jobs.reschedule)
 QUEUES.command("cancel", "delete the waiting message with a unique key", _NAME, _UNIQUE_KEY)(waiting_jobs.cancel)
 QUEUES.command("free-key", "free a unique key, and keep its messages", _NAME, _UNIQUE_KEY)(waiting_jobs.free_key)
 

@@ -1,11 +1,14 @@
-"""`sybline queues cancel`, `free-key` and `run-now`."""
+"""`sybline queues cancel`, `free-key`, `reschedule` and `run-now`."""
 
 from argparse import Namespace
 
+from sybline import limits
+from sybline.cli.arguments import UsageError
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.scans import Counted, count_matches, read_limit, scan
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
+from sybline.util.durations import parse_duration_ms, write_duration
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
@@ -24,6 +27,20 @@ async def free_key(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.FreeKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
     response = await client.call_version_gated("Queues.FreeKey", request, repeated_for_s=0)
     return CommandResult(response, "the key is free now" if response.was_taken else "the key was not taken")
+
+
+async def reschedule(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Change when messages are due. The status is 1 unless all of them were still waiting for their time."""
+    if not arguments.id:
+        raise UsageError("name the messages with --id")
+    if not 0 < (delay_ms := parse_duration_ms(arguments.delay, default_unit="s") or 0) <= limits.DELAY_MS_MAX:
+        raise UsageError(f"--delay must be 1ms to {write_duration(limits.DELAY_MS_MAX)}, not {arguments.delay!a:.60}")
+    request = pb.RescheduleMessagesRequest(name=arguments.name, ids=arguments.id, delay_ms=delay_ms)
+    response = await client.call_version_gated("Queues.RescheduleMessages", request)
+    text = f"{format_count(response.rescheduled, 'message')} rescheduled"
+    if others := len(set(arguments.id)) - response.rescheduled:
+        text += f"; {others:,} gone, or neither scheduled nor delayed"
+    return CommandResult(response, text, status=int(others > 0))
 
 
 async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | None:

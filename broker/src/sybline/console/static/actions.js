@@ -245,7 +245,7 @@ export function actionsOf(name, state, done) {
           return "The routing keys were updated.";
         },
       }),
-    changeJob: () => changeByKey({ name, route: state().routing_keys[0] ?? name, done }),
+    changeJob: () => changeByKey({ name, done }),
     purge: () => deleteAll({ name, counts: state().counts, lost, done }),
     remove: () =>
       ask({

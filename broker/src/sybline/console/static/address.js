@@ -23,6 +23,9 @@ export function link(path, parameters) {
 /** Return the address of a queue's page. A name such as ".." would get lost in the path. */
 export const pathOf = (queue, vhost) => link("queues", { name: queue, vhost });
 
+/** Return the address of a job's page. */
+export const pathOfJob = (queue, id, vhost) => link("job", { name: queue, id, vhost });
+
 /** Return the address of an exchange's page. */
 export const pathOfExchange = (exchange, vhost) => link("exchanges", { name: exchange, vhost });
 

@@ -1,10 +1,11 @@
-// What a queue holds: its largest groups, job names and types of errors. Each links to its messages.
+// What a queue holds: its largest groups, job names and causes of errors. Each links to its messages.
 import { can } from "./api.js";
 import { button, count, h, messages, put, setText, table } from "./dom.js";
 import { callWhenFree, Counts, lacksField, pathOfSearch, scan, term } from "./scan.js";
 
 const SHOWN = 10;
-const TITLES = { group: "Group", job: "Job", error_type: "Error", error: "Error" };
+const TITLES = { group: "Group", job: "Job", cause: "Error", error_type: "Error", error: "Error" };
+const FOR_OLDER_MEMBERS = { cause: "error_type", error_type: "error" };
 
 /**
  * Return the section, and `begin(queue)`, which loads it for a queue as GetQueue returns it.
@@ -12,7 +13,7 @@ const TITLES = { group: "Group", job: "Job", error_type: "Error", error: "Error"
  * actionsOf(group): Returns the buttons for a group.
  */
 export function breakdown(name, search, actionsOf) {
-  const lists = Object.fromEntries(Object.keys(TITLES).map((by) => [by, h("div", { hidden: true })])),
+  const lists = Object.fromEntries(Object.keys(TITLES).map((by) => [by, h("div", { hidden: true, "data-by": by })])),
     note = h("p"),
     rest = button("Count all", () => countOn(true));
   const section = h(
@@ -27,7 +28,7 @@ export function breakdown(name, search, actionsOf) {
 
   function drawRow(by, value, total) {
     const q = term(by.replace("_", "-"), value),
-      example = by === "error_type" && counts.examples.get(value);
+      example = by in FOR_OLDER_MEMBERS && counts.examples.get(value);
     function onclick(event) {
       if (event.metaKey || event.ctrlKey || event.shiftKey) return;
       event.preventDefault();
@@ -81,12 +82,12 @@ export function breakdown(name, search, actionsOf) {
       return isWhole && section.isConnected;
     }
     rest.disabled = true;
-    function countWholeErrors(error) {
-      if (!lacksField(error) || own.cursor) throw error;
-      own.by = own.by.map((by) => (by === "error_type" ? "error" : by));
-      return scan("CountMessages", own, take);
+    function countAsOlder(error) {
+      if (!lacksField(error) || own.cursor || own.by.includes("error")) throw error;
+      own.by = own.by.map((by) => FOR_OLDER_MEMBERS[by] ?? by);
+      return scan("CountMessages", own, take).catch(countAsOlder);
     }
-    await scan("CountMessages", own, take).catch(countWholeErrors).catch(fail);
+    await scan("CountMessages", own, take).catch(countAsOlder).catch(fail);
     rest.disabled = false;
   }
 
@@ -94,7 +95,7 @@ export function breakdown(name, search, actionsOf) {
     if (!can("PeekQueue", name)) return;
     // Other queues know the sizes of their groups without a scan.
     isIndexed = !queue.stream && !queue.dead_letters_of && queue.routing_keys.length > 0;
-    request = { name, by: ["job", "error_type", ...(isIndexed ? [] : ["group"])] };
+    request = { name, by: ["job", "cause", ...(isIndexed ? [] : ["group"])] };
     counts = new Counts();
     rest.hidden = true;
     if (isIndexed) listGroups().catch(fail);

@@ -93,6 +93,21 @@ export function age(seconds) {
   return seconds < 86400 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86400)} d`;
 }
 
+/** Format a run time, for which `age` is too coarse. */
+export function duration(ms) {
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  if (ms < 60_000) return `${(ms / 1000).toFixed(1)} s`;
+  return ms < 7_200_000 ? `${(ms / 60_000).toFixed(1)} min` : `${(ms / 3_600_000).toFixed(1)} h`;
+}
+
+/** Return a Unix time in milliseconds as local time, and how far from now it is; "" for 0. */
+export function moment(ms) {
+  if (!Number(ms)) return "";
+  const aheadS = (Number(ms) - Date.now()) / 1000,
+    distance = aheadS >= 1 ? ` (in ${age(aheadS)})` : aheadS <= -1 ? ` (${age(-aheadS)} ago)` : "";
+  return new Date(Number(ms)).toLocaleString() + distance;
+}
+
 const ICONS = {
   overview: "M4 13h6V4H4zM14 20h6V4h-6zM4 20h6v-4H4z",
   queues: "M4 6h16M4 12h16M4 18h10",

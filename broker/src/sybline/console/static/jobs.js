@@ -1,8 +1,8 @@
 // The jobs page: the last hour of each job name, worst first, with links to its messages.
-import { call, listInVhosts, vhostOf } from "./api.js";
-import { count, h, put, s, setText, table } from "./dom.js";
-import { watch } from "./live.js";
-import { pathOfSearch, pathOfWideSearch, term } from "./scan.js";
+import { call, listInVhosts, mayTry, vhostOf } from "./api.js";
+import { count, duration, h, put, s, setText, table } from "./dom.js";
+import { watch, weighTime } from "./live.js";
+import { pathOfSearch, pathOfWideSearch, term, timeTerm } from "./scan.js";
 
 const SHOWN_MAX = 200;
 const JOB_WEIGHT = 20; // With its minutes, a job costs a poll as much as this many rows of another list.
@@ -19,13 +19,8 @@ const COLUMNS = {
   "Run p95": "n",
   "Last hour": "hour",
 };
-const TURN_ON = "No queue counts its jobs. Use Celery's setup, or: sybline queues update QUEUE --job-figures always";
-
-function duration(ms) {
-  if (ms < 1000) return `${Math.round(ms)} ms`;
-  if (ms < MINUTE_MS) return `${(ms / 1000).toFixed(1)} s`;
-  return ms < 120 * MINUTE_MS ? `${(ms / MINUTE_MS).toFixed(1)} min` : `${(ms / 60 / MINUTE_MS).toFixed(1)} h`;
-}
+const TURN_ON =
+  "No queue that you may see counts its jobs. Use Celery's setup, or: sybline queues update QUEUE --job-figures always";
 
 const readMinute = (nowMs, { at_ms: atMs, done, retried, failed, mean_run_ms: runMs }) => ({
   agoMs: nowMs - atMs,
@@ -53,7 +48,8 @@ function describeSlowdown(minutes) {
 function judge(job, { now_ms: nowMs, vhost }) {
   const minutes = job.minutes.map((each) => readMinute(nowMs, each)),
     failing = minutes.reduce((sum, { agoMs, failed }) => sum + (agoMs < RECENT_MS ? failed : 0), 0);
-  return { ...job, vhost, minutes, failing, slower: describeSlowdown(minutes) };
+  const sinceMs = (Math.floor(nowMs / MINUTE_MS) - MINUTES) * MINUTE_MS;
+  return { ...job, vhost, sinceMs, minutes, failing, slower: describeSlowdown(minutes) };
 }
 
 /** Draw the runs of each minute as bars, with the failed part marked, and their mean time as a line. */
@@ -90,10 +86,14 @@ function drawRow(each) {
   const { job, queue, vhost, failing, slower } = each,
     search = (state) => `${job ? `${term("job", job)} ` : ""}state:${state}`,
     place = [queue, vhostOf(each)].filter(Boolean).join(" in ");
+  const mayPeek = mayTry("PeekQueue", { name: queue, vhost }),
+    failed = search("failed") + (Number(each.failed) ? ` ${timeTerm("since", each.sinceMs)}` : "");
+  const drawWarning = ({ job_state: state, text }) =>
+    mayPeek ? h("a.warn", { href: pathOfSearch(queue, search(state), vhost) }, text) : h("span.warn", text);
   const links = [
     h("a", { href: pathOfSearch(queue, search("waiting"), vhost) }, "Waiting"),
     h("a", { href: pathOfSearch(queue, search("running"), vhost) }, "Running"),
-    h("a", { href: pathOfWideSearch(search("failed"), vhost) }, "Failed"), // Any queue may hold its dead letters.
+    h("a", { href: pathOfWideSearch(failed, vhost) }, "Failed"), // Any queue may hold its dead letters.
   ];
   return h(
     "tr",
@@ -103,7 +103,8 @@ function drawRow(each) {
       h("small.in", place),
       failing > 0 && h("span.warn", `failing: ${count(failing)} in 5 min`),
       slower !== "" && h("span.warn", slower),
-      h("div.links", links),
+      each.warnings.map(drawWarning),
+      mayPeek && h("div.links", links),
     ),
     h("td.n.wide", count(each.done), Number(each.unknown) > 0 && h("small", `${count(each.unknown)} unknown`)),
     h("td.n.wide", count(each.retried)),
@@ -116,15 +117,18 @@ function drawRow(each) {
 
 const BADNESS = [
   (job) => job.failing,
+  (job) => Number(job.warnings.some(({ job_state: state }) => state !== "retrying")),
   (job) => Number(job.slower !== ""),
+  (job) => job.warnings.length,
   (job) => job.failed,
   (job) => job.retried,
   (job) => job.run?.p95_ms ?? 0,
 ];
 
 async function listJobs() {
+  const beganMs = performance.now();
   const lists = await listInVhosts(async (vhost) => [
-    await call("Queues/ListJobFigures", { with_minutes: true }, vhost),
+    await call("Queues/ListJobFigures", { with_minutes: true, with_warnings: true }, vhost),
   ]);
   const jobs = lists.flatMap((list) => list.jobs.map((job) => judge(job, list)));
   jobs.sort((one, other) => BADNESS.map((of) => of(other) - of(one)).find(Boolean) ?? 0);
@@ -133,7 +137,7 @@ async function listJobs() {
     gaps: [...new Set(lists.flatMap(({ gaps }) => gaps.map(({ text }) => text)))],
     names: lists.reduce((sum, { total }) => sum + Number(total), 0),
     isOn: lists.some(({ queues }) => queues.length),
-    total: jobs.length * JOB_WEIGHT,
+    total: Math.max(jobs.length * JOB_WEIGHT, weighTime(beganMs)),
   };
 }
 

@@ -8,6 +8,10 @@ const VHOST_WEIGHT = 20; // Each virtual host takes a call, which counts as this
 
 const weigh = (data) =>
   data?.total === undefined ? 0 : data.total + (showsAll() ? knownVhosts().length * VHOST_WEIGHT : 0);
+
+/** Return the `total` for a poll that scans messages. The next one then waits for ten times as long as it took. */
+export const weighTime = (beganMs) => (10 * (performance.now() - beganMs) * LISTED) / EVERY_MS;
+
 const problem = document.getElementById("problem");
 const showError = (text) => setText(problem, text);
 

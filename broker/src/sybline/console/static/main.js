@@ -20,6 +20,7 @@ import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { exchangePage } from "./exchange.js";
 import { exchangesPage } from "./exchanges.js";
+import { jobPage } from "./job.js";
 import { jobsPage } from "./jobs.js";
 import { finishSignOn, loginPage } from "./login.js";
 import { membersPage } from "./members.js";
@@ -38,7 +39,7 @@ const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
-  ["jobs", "Jobs", jobsPage, ["PeekQueue"]],
+  ["jobs", "Jobs", jobsPage, ["PeekQueue", "ListEverything"]],
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
   ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
@@ -50,6 +51,7 @@ const PAGES = [
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
 const SEARCH = ["search", "Search", searchPage]; // The box above every page leads there.
+const JOB = ["job", "Job", jobPage];
 const LISTS = ["jobs", "exchanges", "policies", "dead-letters", "schedules"];
 // What the page of a queue or an exchange asks about its name.
 const ASKED = "PeekQueue PurgeQueue RedriveQueue CreateQueue DeleteQueue AddRoutingKey DeleteRoutingKey".split(" ");
@@ -91,7 +93,7 @@ const mayBeOpenElsewhere = (path) => LISTS.includes(path) && !namedVhost() && kn
 const usable = () => PAGES.filter(([path, , , needed]) => !needed || canAny(needed) || mayBeOpenElsewhere(path));
 
 /** Return the entry of PAGES that the address bar names, or else the first. */
-const findPage = () => [...usable(), SEARCH].find(([path]) => path === namedPage()) ?? PAGES[0];
+const findPage = () => [...usable(), SEARCH, JOB].find(([path]) => path === namedPage()) ?? PAGES[0];
 
 function drawNavigation(user) {
   const [current] = findPage();

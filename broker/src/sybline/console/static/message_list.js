@@ -1,9 +1,10 @@
 // A table of one queue's messages, with the actions on one row and on the selected rows.
+import { pathOfJob } from "./address.js";
 import { call, mayTry, vhostOf } from "./api.js";
-import { bodyView, decode, fromBase64 } from "./body.js";
+import { decode, fromBase64 } from "./body.js";
 import { ask, clusterCommand } from "./dialog.js";
-import { age, button, count, h, messages, pairs, put, setText, table } from "./dom.js";
-import { explain } from "./redrive.js";
+import { age, button, count, h, messages, moment, put, setText, table } from "./dom.js";
+import { countFailures, describeState, drawMessage } from "./message_details.js";
 import { labelOf } from "./scan.js";
 
 export const BODY_BYTES = 20000;
@@ -30,6 +31,17 @@ const ACTIONS = [
     result: ["released", "made ready", "gone, or no longer delayed"],
   },
   {
+    title: "Reschedule",
+    ofSelected: "Reschedule selected",
+    permission: "PurgeQueue",
+    applies: (message) => ["scheduled", "delayed"].includes(stateOf(message)),
+    text: "Only the due time changes. The body, the headers, the tenant and the unique key stay.",
+    fields: [{ name: "delay", label: "Due in how many seconds from now", type: "number", min: 1, required: true }],
+    line: "queues reschedule",
+    method: "Queues/RescheduleMessages",
+    result: ["rescheduled", "rescheduled", "gone, or no longer delayed"],
+  },
+  {
     title: "Delete",
     ofSelected: "Delete selected",
     kind: "danger",
@@ -54,39 +66,23 @@ const COLUMNS = {
   Failed: "n wide",
 };
 
-/** Return a Unix time in milliseconds as local time, and how far ahead it is; "" for 0. */
-function moment(ms) {
-  if (!Number(ms)) return "";
-  const aheadS = (Number(ms) - Date.now()) / 1000;
-  return new Date(Number(ms)).toLocaleString() + (aheadS >= 1 ? ` (in ${age(aheadS)})` : "");
-}
-
 const stateOf = ({ state }) => labelOf(state);
 
 const isRetained = (message) => stateOf(message) === "retained";
 
-/** Return which job a message is, and what steers its delivery. */
-const deliveryOf = (message) => [
-  ["Job", message.job],
-  ["Job id", message.job_id],
-  ["State", stateOf(message)],
-  ["Due", moment(message.ready_at_ms)],
-  ["Expires", moment(message.expires_at_ms)],
-  ["Priority", message.priority > 0 && String(message.priority)],
-  ["Group", message.group],
-  ["Exchange", message.destination?.exchange],
-  ["Routing key", message.destination?.routing_key],
-];
-
-const describeDeath = ({ queue, reason, count: times, at_ms: atMs }) =>
-  `${queue}: ${explain(reason)}, ${times > 1 ? `${times} times, last ` : ""}at ${moment(atMs)}`;
+/** Return the line of a row that says where a job runs, or else where it has failed. */
+function describeWhere({ running, frames }) {
+  if (running) return `on ${running.worker || "a worker without a name"} since ${moment(running.since_ms)}`;
+  return frames.length ? `at ${frames[0]}` : "";
+}
 
 /** Return a message's two rows: a summary, and the details that a click expands. */
-function messageRows(queue, message, number, box, actions) {
+function messageRows(queue, message, number, box, onChange) {
   const bytes = fromBase64(message.body),
     body = decode(bytes, bytes.length < message.size),
-    letter = message.dead_letter,
-    failedBefore = letter ? letter.failures + (letter.reason === "discarded") : 0; // A reject is a failure too.
+    source = (message.job_state === "failed" && message.dead_letter?.queue) || queue.name,
+    href = message.job_id !== "" && pathOfJob(source, message.job_id, queue.vhost),
+    where = describeWhere(message);
   const id = `message-${++rowsMade}`, // Several queues can hold the same message.
     full = h("tr.full", { hidden: true, id });
   const toggled = { type: "button", "aria-expanded": "false", "aria-controls": id, onclick: toggle };
@@ -99,36 +95,25 @@ function messageRows(queue, message, number, box, actions) {
   }
 
   function drawWhole() {
-    const { text, note, buttons } = bodyView(queue, message);
-    const headers = Object.entries({ ...message.headers?.texts, ...message.headers?.data }).sort();
-    return [
-      h("div.facts", h("span", "id ", h("code", message.id), note), h("span", actions(), buttons)),
-      h("dl.pairs", pairs(deliveryOf(message))),
-      message.error !== "" && h("p.error", message.error),
-      letter && h("p", `From ${letter.queue}: ${explain(letter.reason)}. Failed attempts: ${failedBefore}.`),
-      letter?.deaths.length > 0 &&
-        h(
-          "dl.pairs",
-          h(
-            "div",
-            h("dt", "Deaths"),
-            letter.deaths.map((death) => h("dd", describeDeath(death))),
-          ),
-        ),
-      headers.length > 0 && h("p", headers.map(([key, value]) => `${key}: ${value}`).join(" · ")),
-      ...text,
-    ];
+    const page = href && h("a", { href }, "Open the job's page");
+    return drawMessage(queue, message, [...actionButtons(queue, message, onChange), page]);
   }
 
-  const failures = failedBefore || message.failures;
+  const failures = countFailures(message),
+    names = [h("b", { title: message.job }, message.job), h("small", { title: message.job_id }, message.job_id)];
   const row = h(
     "tr",
     h("td.select", box),
     h("td.n", isRetained(message) ? message.id : String(number)),
-    h("td.job", h("b", { title: message.job }, message.job), h("small", { title: message.job_id }, message.job_id)),
+    h("td.job", href ? h("a", { href }, names) : names),
     h("td.group.wide", { title: message.group }, message.group),
-    h("td.preview", open, message.error !== "" && h("small.warn", { title: message.error }, message.error)),
-    h("td.wide", stateOf(message)),
+    h(
+      "td.preview",
+      open,
+      message.error !== "" && h("small.warn", { title: message.error }, message.error),
+      where !== "" && h("span.where", where),
+    ),
+    h("td.wide", describeState(message)),
     h("td.wider.due", moment(message.ready_at_ms) || "–"),
     h("td.n.wider", message.priority ? String(message.priority) : "–"),
     h("td.n", age(Number(message.age_ms) / 1000)),
@@ -138,7 +123,7 @@ function messageRows(queue, message, number, box, actions) {
 }
 
 /** Open the dialog of an action on those of the chosen messages to which it applies. */
-function act({ title, kind, applies, text, line, method, result }, { name, vhost }, chosen, done) {
+function act({ title, kind, applies, text, fields, line, method, result }, { name, vhost }, chosen, done) {
   const ids = chosen.filter(applies).map(({ id }) => id),
     others = chosen.length - ids.length;
   if (!ids.length) return; // A request without ids would mean all messages.
@@ -147,16 +132,24 @@ function act({ title, kind, applies, text, line, method, result }, { name, vhost
     text: text + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),
     action: title,
     danger: kind === "danger",
-    shown: () => clusterCommand(line, name, ...ids.map((id) => ["--id", id]), ["--vhost", vhost]),
-    async run() {
+    fields,
+    shown: ({ delay }) =>
+      clusterCommand(line, name, ...ids.map((id) => ["--id", id]), ["--delay", delay], ["--vhost", vhost]),
+    async run({ delay }) {
       const [field, verb, cause] = result,
-        changed = Number((await call(method, { name, ids }, vhost))[field]),
+        changed = Number((await call(method, { name, ids, delay_ms: delay && delay * 1000 }, vhost))[field]),
         rest = ids.length - changed;
       return `${messages(changed)} ${verb}.${rest ? ` Not ${verb}: ${count(rest)} (${cause}).` : ""}`;
     },
     done,
   });
 }
+
+/** Return the buttons for what the user may do to one message. */
+export const actionButtons = (queue, message, done) =>
+  ACTIONS.filter(({ permission, applies }) => mayTry(permission, queue) && applies(message)).map((each) =>
+    button(each.title, () => act(each, queue, [message], done), each.kind),
+  );
 
 /**
  * Return the `elements` of the table for a queue {name, vhost}, `append(messages)`, `clear()`, and the `shown` ones.
@@ -197,8 +190,7 @@ export function messageList(queue, onChange) {
       place = shown.push(message),
       label = `Select message ${place}`;
     if (own.length) boxes.set(message, h("input", { type: "checkbox", "aria-label": label, onchange: showSelection }));
-    const actions = () => own.map((each) => button(each.title, () => act(each, queue, [message], onChange), each.kind));
-    return messageRows(queue, message, place, boxes.get(message), actions);
+    return messageRows(queue, message, place, boxes.get(message), onChange);
   }
 
   function append(found) {

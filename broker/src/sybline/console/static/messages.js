@@ -8,7 +8,7 @@ import { PLACES } from "./readers.js";
 import { parseFilter, pathOfSearch, pathOfWideSearch, scan } from "./scan.js";
 
 const PAGE = 50;
-const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE reason:REASON header:NAME=VALUE";
+const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE since:2h reason:REASON header:NAME=VALUE";
 
 /**
  * Return the paged table of messages. `begin()` reloads the first page, and `search(text)` shows that of a search.
@@ -63,9 +63,11 @@ export function messageTable(name, onChange) {
     runAll.hidden = deleteAll.hidden || !source.hasDelays;
   }
 
-  /** Say what kind of queue this is: {isStream, hasDeadLetters, hasDelays, origin}. For `origin`, see `redriveDialog`. */
+  /** Say what kind of queue this is: {isStream, isNewestFirst, hasDeadLetters, hasDelays, origin}. The table then loads. */
   function describeSource(given) {
+    const isFirst = !source;
     source = given;
+    if (isFirst) begin();
     showActions();
   }
 
@@ -97,14 +99,17 @@ export function messageTable(name, onChange) {
       own.page_size -= messages.length;
       return own.page_size > 0;
     });
-    if (!isComplete) return [false, `The first ${count(shown.length)} that match. There may be more.`];
+    const order = `${own.newest_first ? "Newest" : "Oldest"} first. Peeking does not consume messages.`;
+    if (!own.filter) return [isComplete, shown.length ? order : "The queue is empty."];
+    if (!isComplete) return [false, `The ${own.newest_first ? "newest" : "first"} ${count(shown.length)} that match. There may be more.`];
     return [true, shown.length ? `All that match: ${count(shown.length)}.` : "No message matches."];
   }
 
   async function load() {
     const own = request;
     more.hidden = true;
-    const [isLast, text] = await (own.filter ? find(own) : peek(own)).catch((error) => [!shown.length, error.message]);
+    const read = own.filter || "newest_first" in own ? find : peek,
+      [isLast, text] = await read(own).catch((error) => [!shown.length, error.message]);
     if (own !== request) return;
     more.hidden = isLast;
     hint.hidden = !own.filter || shown.length > 0;
@@ -114,12 +119,14 @@ export function messageTable(name, onChange) {
 
   function begin() {
     if (!mayPeek) return setText(note, "You have no permission to peek at this queue's messages.");
+    if (!source) return;
     list.clear();
     hint.hidden = true;
     searched = box.value;
     try {
       const filter = parseFilter(box.value);
       request = { name, page_size: PAGE, start, body_bytes_max: BODY_BYTES, ...(filter && { filter }) };
+      if (source.isNewestFirst) request.newest_first = true;
     } catch (error) {
       request = null;
       append([]);
@@ -161,7 +168,6 @@ export function messageTable(name, onChange) {
     hint,
     more,
   );
-  begin();
 
   /** Add the form with which a stream is browsed by offset or time. */
   function offerSeeking() {

@@ -14,7 +14,7 @@ function drawRow(consumer, { name, stream: isReader }) {
     jobs = Number(unacked) ? h("a", { href, title: "Show its running jobs" }, held) : held;
   return h(
     "tr",
-    h("td", { title: `Session ${session}` }, username || "–"),
+    h("td", { title: `Session ${session}` }, username || "–", h("small.where", consumer.client_name)),
     h("td", address || "–"),
     h("td.wide", member || "–"),
     h("td.wider", [protocol?.toUpperCase(), KINDS[kind]].filter(Boolean).join(" ") || "–"),

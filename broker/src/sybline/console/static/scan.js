@@ -11,14 +11,23 @@ const FIELDS = {
   group: "group",
   error: "error",
   "error-type": "error_type",
+  cause: "cause",
   reason: "reason",
   session: "session",
 };
+const TIMES = ["since", "until"];
+const UNITS_MS = { s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 const SYNONYMS = { task: "job", actor: "job", tenant: "group" };
 const STATE_NAMES = { unacked: "leased", parked: "waiting" }; // The API has other names for these than the manual.
 export const STATES = ["ready", "unacked", "delayed", "scheduled", "blocked", "parked", "retained"];
-export const PHASES = { waiting: ["ready", "blocked", "scheduled", "delayed"], running: ["unacked"], failed: [] };
-export const KEYS = [...Object.keys(FIELDS), "state", "header", "queue"];
+export const PHASES = {
+  waiting: ["ready", "blocked", "scheduled", "delayed"],
+  running: ["unacked"],
+  retrying: [],
+  failed: [],
+  done: [],
+};
+export const KEYS = [...Object.keys(FIELDS), ...TIMES, "state", "header", "queue"];
 const KEY = [...KEYS, ...Object.keys(SYNONYMS)].join("|");
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
 // A quoted text comes first, so that no key is found inside it.
@@ -71,14 +80,35 @@ export function splitSearch(search) {
   return { terms, text: unquote(text), words, doubtfulKey: text && spaced?.[1] };
 }
 
+/** Return a search without its conditions on time. */
+export const withoutTimes = (search) => search.replaceAll(TERM, (whole, key) => (TIMES.includes(key) ? "" : whole));
+
 function toStates(value) {
   if (STATES.includes(value)) return [toState(value)];
   if (Object.hasOwn(PHASES, value)) return PHASES[value].map(toState);
   throw new Error(`There is no state ${value}. The states are ${[...Object.keys(PHASES), ...STATES].join(", ")}.`);
 }
 
-/** Return whether a term chooses among queues, and so is no part of a MessageFilter. */
-export const choosesQueues = ([key, value]) => key === "queue" || (key === "state" && value === "failed");
+/** Return the Unix time of an age such as 2h, or of a date or a time, which is local unless it has a zone. */
+function toTime(text) {
+  const [, number, unit] = text.match(/^(\d+(?:\.\d+)?)(s|m|min|h|d)$/) ?? [],
+    [, day, time = "00:00"] = text.match(/^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:.+))?$/) ?? [],
+    isDay = day && new Date(day).getUTCDate() === Number(day.slice(-2)), // A browser reads February 30 as March 2.
+    ms = unit ? Date.now() - number * UNITS_MS[unit] : isDay ? Date.parse(`${day}T${time}`) : NaN;
+  if (Number.isNaN(ms)) throw new Error(`${text} is not a time. Write an age such as 2h, or 2030-01-31T08:00.`);
+  return Math.max(1, Math.round(ms));
+}
+
+/** Return the condition for a Unix time, to the second. It means the same to whoever gets the link. */
+export const timeTerm = (key, ms) => term(key, new Date(ms).toISOString().replace(/\.\d+/, ""));
+
+/** Return whether a term chooses among queues and histories, and so is no part of a MessageFilter. */
+export const choosesQueues = ([key, value]) =>
+  key === "queue" || (key === "state" && ["failed", "done"].includes(value));
+
+/** Return whether a queue, as the console lists it, has only dead letters to show. Those are listed newest first. */
+export const holdsFailures = ({ origin, dead_letters: letters, ready, retained }) =>
+  retained === undefined && (origin !== null || (letters > 0 && letters >= ready));
 
 /** Return the MessageFilter for these terms. */
 export function toFilter(terms) {
@@ -91,10 +121,13 @@ export function toFilter(terms) {
     const at = value.indexOf("=");
     if (choosesQueues([key, value])) throw new Error(`${term(key, value)} works only in the search at the top.`);
     if (key in FIELDS) set(filter, FIELDS[key], value);
+    else if (TIMES.includes(key)) set(filter, `${key}_ms`, toTime(value));
+    else if (key === "state" && value === "retrying") set(filter, "job_state", value);
     else if (key === "state") (filter.states ??= []).push(...toStates(value));
     else if (at > 0 && at < value.length - 1) set((filter.headers ??= {}), value.slice(0, at), value.slice(at + 1));
     else throw new Error("Write a header as header:NAME=VALUE.");
   }
+  if (filter.job_state && filter.states) throw new Error("state:retrying cannot be combined with another state.");
   return filter;
 }
 
@@ -107,7 +140,8 @@ export function parseFilter(search) {
 }
 
 /** Return a filter as arguments of `command`. */
-export const filterFlags = ({ headers = {}, states = [], ...texts }) => [
+export const filterFlags = ({ headers = {}, states = [], since_ms: since, until_ms: until, ...texts }) => [
+  ...Object.entries({ since, until }).map(([key, ms]) => [`--${key}`, ms && new Date(ms).toISOString()]),
   ...Object.entries(texts).map(([key, value]) => [`--${key.replace("_", "-")}`, value]),
   ...Object.entries(headers).map(([name, value]) => ["--header", `${name}=${value}`]),
   ...states.map((state) => ["--state", labelOf(state)]),
@@ -119,7 +153,8 @@ export async function callWhenFree(method, request, vhost) {
     try {
       return await call(`Queues/${method}`, request, vhost);
     } catch (error) {
-      if (error.reason !== "OVERLOADED" || retries === RETRIES_MAX) throw error;
+      if (request.newest_first && !request.cursor && lacksField(error)) request.newest_first = false; // Before 0.9.0.
+      else if (error.reason !== "OVERLOADED" || retries >= RETRIES_MAX) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
@@ -138,7 +173,7 @@ export async function scan(method, request, take, vhost) {
   }
 }
 
-/** Return whether a member before release 0.8.0 has rejected a part of a search or a count. */
+/** Return whether an older member has rejected a part of a search or a count. */
 export const lacksField = (error) => /does not know field|cannot count by/.test(error.message);
 
 /** The sum of the responses to a count. */

@@ -1,18 +1,23 @@
 // The page that searches all queues. It forgives what a person leaves out, so it changes only rows that it shows.
-import { namedVhost } from "./address.js";
+import { go, namedVhost } from "./address.js";
 import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
 import { button, count, h, put, setText } from "./dom.js";
+import { historySearch } from "./job_runs.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
 import {
   callWhenFree,
   choosesQueues,
+  holdsFailures,
   KEYS,
   lacksField,
   pathOfSearch,
+  pathOfWideSearch,
   quote,
   splitSearch,
   term,
+  timeTerm,
   toFilter,
+  withoutTimes,
 } from "./scan.js";
 
 const FIRST_PAGE = 10;
@@ -21,15 +26,17 @@ const WORDS_MAX = 16;
 const ROUND_MS = 10_000; // After this time, or this many further queues with matches, the search waits for the user.
 const ROUND_QUEUES = 10;
 
+const countQueues = (searches) => new Set(searches.map(({ queue }) => queue)).size;
 const queuesText = (n) => `${count(n)} ${n === 1 ? "queue" : "queues"}`;
 const sizeOf = ({ ready, leased, delayed, scheduled, retained = 0 }) => ready + leased + delayed + scheduled + retained;
 const isSame = (one, other) => one.toLowerCase() === other.toLowerCase();
 const hasFailed = ({ origin }, { dead_letter: letter }) =>
   origin !== null || ["discarded", "delivery_limit"].includes(letter?.reason);
 
-/** Return the queues with messages, the smallest first. Ask `mayTry` which of them the user may peek at. */
+/** Return the queues with messages or a history, the smallest first. `mayTry` says which the user may peek at. */
 export async function listFilledQueues() {
-  const queues = (await fetchListing("queues")).queues.filter(sizeOf).sort((one, other) => sizeOf(one) - sizeOf(other));
+  const queues = (await fetchListing("queues")).queues.filter((queue) => sizeOf(queue) || queue.has_history);
+  queues.sort((one, other) => sizeOf(one) - sizeOf(other));
   await loadVerdicts(queues.filter(({ vhost }) => vhost === namedVhost()).map(({ name }) => ["PeekQueue", name]));
   return queues;
 }
@@ -43,15 +50,23 @@ function planSearch(search) {
   const [names, states] = ["queue", "state"].map(valuesOf),
     isFailed = states.includes("failed"),
     isWaiting = states.includes("waiting");
-  if (isFailed && states.length > 1) throw new Error("state:failed cannot be combined with another state.");
+  const outcomes = states.filter((state) => ["failed", "done"].includes(state)),
+    isOfMessages = own.some(([key]) => ["state", "header", "reason", "session"].includes(key));
+  if (outcomes.length && states.length > 1) throw new Error(`state:${outcomes[0]} cannot be combined with another state.`);
+  const isNamed = (queue) => !names.length || names.some((name) => isSame(name, queue.name));
   return {
     terms: own,
     words,
     doubtfulKey,
     names,
     filter: toFilter(own),
+    isFailed,
+    outcomes,
+    coversHistory: (queue) => isNamed(queue) && queue.has_history && !isOfMessages,
     covers: (queue) =>
-      (!names.length || names.some((name) => isSame(name, queue.name))) &&
+      isNamed(queue) &&
+      sizeOf(queue) > 0 &&
+      !states.includes("done") &&
       (isFailed ? queue.origin !== null || queue.dead_letters > 0 : !isWaiting || queue.origin === null),
     keeps: (queue, message) => (isFailed ? hasFailed(queue, message) : !isWaiting || !hasFailed(queue, message)),
     dropsMatches: (queue) => (isFailed || isWaiting) && queue.origin === null && queue.dead_letters > 0,
@@ -81,7 +96,7 @@ function toExactSearch({ terms, words, doubtfulKey, dropsMatches }, queue, found
   return [...exact.map((each) => term(...each)), ...(text ? [quoted] : [])].join(" ");
 }
 
-/** Return the search of one queue. Each `step()` makes one call while it `isOpen()`. It calls `resume` for more. */
+/** Return the search of one queue. Each `step()` makes one call while it `wantsMore()`. It calls `resume` for more. */
 function queueSearch(queue, plan, resume) {
   const { name, vhost } = queue,
     title = h("a", name),
@@ -101,6 +116,7 @@ function queueSearch(queue, plan, resume) {
     list?.clear();
     isComplete = false;
     request = { name, filter: plan.filter, loose: true, words: plan.words, body_bytes_max: BODY_BYTES };
+    request.newest_first = holdsFailures(queue) || (plan.isFailed && queue.retained === undefined);
   }
 
   async function draw(messages) {
@@ -119,27 +135,38 @@ function queueSearch(queue, plan, resume) {
       title.href = pathOfSearch(name, exact, vhost);
       title.title = exact ? "Open this queue with an exact search, to act on all matches" : "Open this queue";
     }
-    setText(note, isComplete ? `All that match: ${count(found())}.` : `The first ${count(found())} that match.`);
+    const which = request.newest_first ? "newest" : "first";
+    setText(note, isComplete ? `All that match: ${count(found())}.` : `The ${which} ${count(found())} that match.`);
     more.hidden = isComplete || found() < wanted;
   }
 
   async function step() {
     const own = request;
     own.page_size = Math.min(PAGE, wanted - found());
-    try {
-      const { messages, progress } = await callWhenFree("FindMessages", own, vhost);
-      if (own !== request) return;
-      [own.cursor, isComplete] = [progress.cursor, progress.complete];
-      const kept = messages.filter((message) => plan.keeps(queue, message));
-      if (list || kept.length) await draw(kept);
-    } catch (error) {
-      search.isDenied = error.status === 403; // Only a member knows that in another virtual host.
-      search.problem = lacksField(error) ? "this member is before 0.8.0, so search on the queue's page" : error.message;
-    }
+    const { messages, progress } = await callWhenFree("FindMessages", own, vhost);
+    if (own !== request) return;
+    [own.cursor, isComplete] = [progress.cursor, progress.complete];
+    const kept = messages.filter((message) => plan.keeps(queue, message));
+    if (list || kept.length) await draw(kept);
   }
-  const search = { name, section, step, found, isOpen: () => !search.problem && !isComplete && found() < wanted };
   begin();
-  return search;
+  return { section, step, found, wantsMore: () => !isComplete && found() < wanted };
+}
+
+/** Return the form that limits a search to a span of local time. */
+function timeForm(search, filter) {
+  const toLocal = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+  const inputs = ["since", "until"].map((name) => {
+    const ms = filter[`${name}_ms`];
+    return h("input", { name, type: "datetime-local", step: 1, value: ms && toLocal(ms) });
+  });
+  function onsubmit(event) {
+    event.preventDefault();
+    const times = inputs.flatMap(({ name, value }) => (value ? timeTerm(name, Date.parse(value)) : []));
+    go(pathOfWideSearch([withoutTimes(search), ...times].join(" ").trim()));
+  }
+  const [since, until] = inputs;
+  return h("form.tools.times", { onsubmit }, h("label", "Since", since), h("label", "Until", until), h("button", "Apply"));
 }
 
 /** Say why a search that covers `queues` may have found nothing. */
@@ -151,7 +178,7 @@ function explainNothing({ words, names, filter }, queues) {
     unknown && `${unknown} is no key, so it was searched as text. The keys are ${KEYS.join(", ")}.`,
     (filter.job || filter.group || filter.job_id) && "A key needs the whole name. Leave it out to search for a part.",
     words.length > 1 && "A message must have all the words.",
-    "Jobs that are done are no longer in a queue.",
+    "Jobs that are done are found only in queues with a job history.",
   ].filter(Boolean);
 }
 
@@ -169,11 +196,11 @@ export function searchPage(main) {
   main.append(h("header.head", h("h1", "Search"), onward), note, problems, results);
 
   function report() {
-    const open = searches.filter((each) => each.isOpen()).length,
-      matching = searches.filter((each) => each.found()).length,
+    const open = countQueues(searches.filter((each) => each.isOpen())),
+      matching = countQueues(searches.filter((each) => each.found())),
       failed = searches.filter((each) => each.problem && !each.isDenied),
-      searched = searches.filter((each) => !each.problem).length,
-      denied = queues.length - searched - failed.length;
+      searched = countQueues(searches.filter((each) => !each.problem)),
+      denied = queues.length - countQueues(searches.filter((each) => !each.isDenied));
     const outcome = matching
       ? `Found in ${count(matching)} of ${queuesText(searched)}.`
       : `No message matches${open ? " so far" : ` in ${queuesText(searched)}`}.`;
@@ -183,7 +210,7 @@ export function searchPage(main) {
       problems,
       denied > 0 && `Not searched, because you may not peek: ${queuesText(denied)}. `,
       failed.length > 0 &&
-        h("span.warn", `The search failed in ${queuesText(failed.length)}. ${failed[0].name}: ${failed[0].problem}`),
+        h("span.warn", `The search failed in ${queuesText(countQueues(failed))}. ${failed[0].problem}`),
     );
     onward.hidden = isRunning || !open;
   }
@@ -197,7 +224,10 @@ export function searchPage(main) {
     for (let at; results.isConnected && (at = searches.findIndex((each) => each.isOpen())) >= 0;) {
       const [next] = searches.splice(at, 1);
       searches.push(next);
-      await next.step();
+      await next.step().catch((error) => {
+        next.isDenied = error.status === 403; // Only a member knows that in another virtual host.
+        next.problem = `${next.queue.name}: ${lacksField(error) ? "this member is too old for this search" : error.message}`;
+      });
       if (Date.now() > endsMs || matching() >= most) break;
       report();
     }
@@ -208,8 +238,13 @@ export function searchPage(main) {
   async function begin() {
     if (!text) return setText(note, "Type the name, id, group, arguments or error of a job into the box above.");
     plan = planSearch(text);
-    queues = (await listFilledQueues()).filter(plan.covers);
-    searches = queues.filter((queue) => mayTry("PeekQueue", queue)).map(start);
+    note.before(timeForm(text, plan.filter));
+    queues = (await listFilledQueues()).filter((queue) => plan.covers(queue) || plan.coversHistory(queue));
+    const allowed = queues.filter((queue) => mayTry("PeekQueue", queue));
+    searches = [
+      ...allowed.filter(plan.covers).map((queue) => start(queueSearch, queue)),
+      ...allowed.filter(plan.coversHistory).map((queue) => start(historySearch, queue)),
+    ];
     put(
       results,
       searches.map(({ section }) => section),
@@ -217,13 +252,13 @@ export function searchPage(main) {
     await run();
   }
 
-  function start(queue) {
-    const search = queueSearch(queue, plan, () => {
+  function start(makeSearch, queue) {
+    const search = makeSearch(queue, plan, () => {
       search.problem = ""; // A failed call is tried again.
       searches.unshift(...searches.splice(searches.indexOf(search), 1));
       run();
     });
-    return search;
+    return Object.assign(search, { queue, isOpen: () => !search.problem && search.wantsMore() });
   }
   begin().catch((error) => setText(note, error.message));
   return () => {};

@@ -13,11 +13,13 @@ const KEY_HINTS = {
   job: "name of a task",
   group: "tenant",
   id: "id of a job",
-  state: "waiting, running, failed",
+  state: "waiting, running, retrying, failed, done",
+  since: "2h, or 2030-01-31T08:00",
   error: "part of an error",
   "error-type": "class of an exception",
   queue: "only this queue",
   header: "NAME=VALUE",
+  until: "like since",
   reason: "of a dead letter",
 };
 // The end of a search: a key with the beginning of its value, or a word.
@@ -27,6 +29,7 @@ const LAST = /(?<!\S)(?:([a-z-]+):\s*)?("[^"]*|[^\s"]*)$/;
 function sampleValues(onMore) {
   const values = new Map(["job", "group", "error-type", "queue"].map((key) => [key, new Set()]));
   values.set("state", new Set([...Object.keys(PHASES), ...STATES])).set("reason", new Set(Object.keys(REASONS)));
+  values.set("since", new Set(["15m", "1h", "12h", "1d"]));
   async function readQueue({ name, vhost }) {
     const { tallies } = await call("Queues/CountMessages", { name, by: ["job", "group", "error_type"] }, vhost);
     for (const { by, values: some } of tallies)

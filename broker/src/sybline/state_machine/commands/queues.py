@@ -19,6 +19,7 @@ from sybline.state_machine.versions import (
     JOB_DEFAULTS,
     JOB_HISTORY,
     KEYS_FREED_BEFORE_RESULTS,
+    RESCHEDULING,
     SCHEDULES,
 )
 
@@ -103,6 +104,16 @@ class RunNow(Command, frozen=True, tag=212):
     queue: str
     positions: tuple[PositionRange, ...]
     since = CHANGED_JOBS
+
+
+class Reschedule(Command, frozen=True, tag=213):
+    """Make these scheduled or delayed messages due after `delay_ms` from now (F-24)."""
+
+    caller: Caller
+    queue: str
+    positions: tuple[PositionRange, ...]
+    delay_ms: int
+    since = RESCHEDULING
 
 
 class Redrive(Command, frozen=True, tag=19):
@@ -257,6 +268,7 @@ QueueCommand: TypeAlias = (
     | FreeKey
     | FreeLeasedKey
     | RunNow
+    | Reschedule
     | Redrive
     | Bind
     | Unbind

@@ -132,6 +132,7 @@ def _may_use_management_route(who: Subject, *tags: str) -> bool:
 HAVE_SESSION: Final = Privilege("", lambda _: True)
 LOG_IN: Final = Privilege("LogIn", lambda who: type(who.user) is not TokenUser or who.user.has_scopes or who.has_role)
 USE_MESSAGES: Final = Privilege("SubmitBatchedMessages", lambda who: who.may(*_MESSAGING))
+SEE_JOB_FIGURES: Final = Privilege("PeekQueue", _is_monitor)  # Of all queues, which the metrics show too.
 LIST_EVERYTHING: Final = Privilege("ListEverything", lambda who: who.may(Action.MANAGE_CLUSTER) or _may_list_all(who))
 SEE_POLICIES: Final = Privilege("PeekQueue", lambda who: _may_list_all(who) or who.may(*_IN_VHOST))
 SEE_CLUSTER: Final = Privilege("ManageCluster", lambda who: _is_monitor(who) or who.may(Action.MANAGE_CLUSTER))

@@ -1,10 +1,10 @@
-"""Changes jobs that wait: replaces or cancels them by their unique key, frees a key, and ends delays (F-23, F-24)."""
+"""Changes jobs that wait: replaces or cancels them by their unique key, frees a key, and moves delays (F-23, F-24)."""
 
 from collections.abc import Iterator
 from itertools import islice
 
 from sybline import limits
-from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey, RunNow
+from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey, Reschedule, RunNow
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authorise
@@ -48,7 +48,7 @@ def delete_waiting(state: State, queue: Queue, waiting: list[MessageRange], reas
         removal.remove(state, queue, span, reason)
 
 
-def _find_queue(state: State, command: CancelByKey | FreeKey | RunNow, feature: str) -> Queue | Rejected:
+def _find_queue(state: State, command: CancelByKey | FreeKey | RunNow | Reschedule, feature: str) -> Queue | Rejected:
     if (rejected := authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))) is not None:
         return rejected
     if (queue := state.find_queue(command.caller, command.queue)) is None:
@@ -100,6 +100,28 @@ def decide_free_leased_key(state: State, meta: Meta, command: FreeLeasedKey) -> 
     def change() -> AnyReply:
         queue.ensure_unique_keys().free([MessageRange(min(leased), 1, 0, 0)])
         return Moved(1)
+
+    return change
+
+
+def decide_reschedule(state: State, meta: Meta, command: Reschedule) -> Decision:
+    """Handle Reschedule. The reply counts the messages whose due time it has set."""
+    if isinstance(queue := _find_queue(state, command, "rescheduling"), Rejected):
+        return queue
+
+    def change() -> AnyReply:
+        due_ms, changed = state.timer_ms + min(max(1, command.delay_ms), limits.DELAY_MS_MAX), 0
+        for span in peeking.messages_at(queue, command.positions):
+            if queue.delayed.at(span.key) is not None:
+                queue.delayed.remove(span)
+                span.deadline_ms = due_ms
+                queue.delayed.add(span)
+                state.timers.delays.arm(queue, due_ms)
+                changed += 1
+            elif queue.marked is not None and queue.marked.schedule.set_due_time(span.key, due_ms):
+                state.timers.schedules.arm(queue, due_ms)
+                changed += 1
+        return Moved(changed)
 
     return change
 

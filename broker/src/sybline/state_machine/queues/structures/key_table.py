@@ -134,7 +134,7 @@ class KeyTable:
         """Handle rows that were appended to the last chunk."""
 
     def insert(self, key: int, *values: Any) -> None:
-        """Add the row of one message that has none, at any key. A `DueTimeTable` does not support this."""
+        """Add the row of one message that has none, at any key. A `DueTimeTable` must then index it."""
         if key >= self.end:
             self.append(key, 1, *values)
             return
@@ -315,6 +315,16 @@ class DueTimeTable(KeyTable):
         super().append(*row)
         if row[2] < self._chunks[-1].armed:
             self._index_due_time(len(self._chunks) - 1, row[2])
+
+    def set_due_time(self, key: int, time_ms: int) -> bool:
+        """Change the time of one message, or return False if it has no row."""
+        if (row := self.at(key)) is None:
+            return False
+        self.remove(key, key + 1)
+        self.insert(key, time_ms, *row[3:])
+        number = bisect_right(self._firsts, key) - 1
+        self._index_due_time(number, min(self._chunks[number].columns[2]))
+        return True
 
     def _on_rows_appended(self) -> None:
         if (time_ms := min(self._chunks[-1].columns[2])) < self._chunks[-1].armed:

@@ -1,0 +1,117 @@
+// A job's page. Its address has the job's queue and id, which stay the same through retries, failure and a redrive.
+import { namedObject, namedVhost, pathOf } from "./address.js";
+import { fetchData, loadVerdicts } from "./api.js";
+import { command } from "./dialog.js";
+import { h, icon, moment, pairs, put, setText } from "./dom.js";
+import { drawRuns } from "./job_runs.js";
+import { watch, weighTime } from "./live.js";
+import { drawError, drawMessage, drawState } from "./message_details.js";
+import { actionButtons, BODY_BYTES } from "./message_list.js";
+import { callWhenFree, scan } from "./scan.js";
+
+const RUNS_MAX = 100;
+
+/** Return the job's `runs`, newest first, with the rest of the last response. */
+async function findRuns(name, filter, notes, isOpen) {
+  let history = { runs: [], enabled: false };
+  function take(page) {
+    history = { ...page, runs: [...history.runs, ...page.runs], progress: undefined };
+    return isOpen() && history.runs.length < RUNS_MAX;
+  }
+  try {
+    if (!(await scan("FindJobRuns", { name, filter, page_size: RUNS_MAX }, take))) notes.push("Older runs are left out.");
+    if (!history.enabled) notes.push(`Queue ${name} has no job history, so finished runs are not known.`);
+  } catch (error) {
+    notes.push(`The history was not searched: ${error.message}`);
+  }
+  return history;
+}
+
+/** Return [queue, message] for the job's messages. Queues take turns, so that a backlog hides no dead letter. */
+async function findMessages(name, filter, notes, goesOn) {
+  const { queues } = await fetchData("dead-letters"),
+    others = queues.filter(({ origin }) => !origin || origin === name).map((each) => each.name);
+  const cursors = new Map([name, ...others].map((place) => [place, ""])),
+    found = [];
+  do {
+    for (const [place, cursor] of [...cursors]) {
+      cursors.delete(place);
+      try {
+        const page = await callWhenFree("FindMessages", { name: place, filter, cursor, body_bytes_max: BODY_BYTES });
+        const own = page.messages.filter((each) => [place, each.dead_letter?.queue].includes(name));
+        found.push(...own.map((each) => [place, each]));
+        if (!page.progress.complete) cursors.set(place, page.progress.cursor);
+      } catch (error) {
+        if (![403, 404].includes(error.status)) throw error;
+        notes.push(`Queue ${place} was not searched: ${error.message}`);
+      }
+    }
+  } while (cursors.size && !found.length && goesOn());
+  for (const place of cursors.keys()) notes.push(`Queue ${place} was not searched to its end for further copies.`);
+  await loadVerdicts(found.flatMap(([place]) => ["PurgeQueue", "RedriveQueue"].map((action) => [action, place])));
+  return found;
+}
+
+function drawStored([name, message]) {
+  const queue = { name, vhost: namedVhost() };
+  return h("section.card.whole", drawMessage(queue, message, actionButtons(queue, message)));
+}
+
+/** Draw a job that has no message any more, from its last run. */
+function drawFinished(run) {
+  const facts = [
+    ["State", drawState(["done", "failed"].includes(run.outcome) ? run.outcome : "unknown")],
+    ["Tenant", run.group],
+    ["Ended", moment(run.ended_at_ms)],
+    ["Worker", run.worker],
+    ["Job id", run.job_id],
+  ];
+  const note = h("p.soft", "No message of this job was found, and the history keeps no arguments.");
+  return h("section.card.whole", h("dl.pairs", pairs(facts)), drawError(run, "Why it failed"), note);
+}
+
+const drawAttempts = (history) =>
+  h(
+    "section.card.table",
+    { "aria-label": "Attempts" },
+    h("header", h("h2", "Attempts"), h("p", history.runs.length ? "Newest first." : "No finished run is recorded.")),
+    drawRuns(history.runs, ({ attempt }) => h("b", `Attempt ${attempt}`), history),
+  );
+
+export function jobPage(main) {
+  const [name, id] = [namedObject(), new URLSearchParams(location.search).get("id")],
+    title = h("h1.call", "Searching …"),
+    body = h("div.job-page");
+  if (!name || !id) {
+    main.append(h("header.head", h("h1", "Job")), h("p.soft", "This address lacks the queue or the id of a job."));
+    return () => {};
+  }
+  main.append(h("a.up", { href: pathOf(name) }, icon("back"), name), h("header.head", title), body);
+  let before;
+
+  async function load() {
+    const [beganMs, filter, notes] = [performance.now(), { job_id: id }, []],
+      history = await findRuns(name, filter, notes, () => body.isConnected),
+      found = await findMessages(name, filter, notes, () => body.isConnected && history.runs[0]?.outcome !== "done");
+    return { history, found, notes, total: weighTime(beganMs) };
+  }
+
+  function draw({ history, found, notes }) {
+    // Only a change of the job may close the envelope, or drop a selection or the focus.
+    const now = JSON.stringify([found.map(([place, each]) => [place, each.id, each.state]), history.runs, notes]),
+      isRead = body.querySelector("details[open], :focus, button:hover") || !getSelection().isCollapsed;
+    if (now === before && isRead) return;
+    before = now;
+    const [last] = history.runs,
+      job = found[0]?.[1] ?? last;
+    setText(title, job ? job.call || job.job || id : `Job ${id} was not found`);
+    put(
+      body,
+      found.length ? found.map(drawStored) : last && drawFinished(last),
+      history.enabled && drawAttempts(history),
+      notes.map((text) => h("p.soft", text)),
+      h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),
+    );
+  }
+  return watch(load, draw);
+}
