@@ -4,6 +4,7 @@ import asyncio
 import os
 import random
 import sqlite3
+from collections import Counter
 from contextlib import closing
 from itertools import pairwise
 
@@ -20,6 +21,18 @@ ROUNDS, SEED = int(os.environ.get("BEAT_ROUNDS") or 2), int(os.environ.get("BEAT
 ENTRIES = """
 app.conf.beat_schedule = {f"every {each}": {"task": "job", "schedule": each} for each in (1, 3)}
 celery.signals.beat_init.connect(lambda **_: open(f"started-{os.getpid()}", "w").close(), weak=False)
+"""
+SEVERAL = """
+class Thrice(celery.Task):
+    def apply_async(self, *values, **options):
+        for _ in range(3):
+            super().apply_async(*values, **options)
+
+@app.task(name="thrice", base=Thrice)
+def thrice():
+    pass
+
+app.conf.beat_schedule["thrice"] = {"task": "thrice", "schedule": 1}
 """
 DJANGO = """
 import celery.schedules, django, django.conf
@@ -73,7 +86,7 @@ def steps_s(beats, schedule):
 
 
 async def wait_for_overtaken(beats, *periods_s):
-    """A new scheduler sends the latest occurrence, and an older one may still owe those before it."""
+    """After a failover, the recorder may get an occurrence before it gets an earlier one again."""
     await wait_for(
         lambda: all(max(steps_s(beats, f"every {each}"), default=0) == each for each in periods_s),
         what="overtaken occurrences",
@@ -89,7 +102,7 @@ def read_enabled_of_changed_rows(path):
 async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_are_killed(tmp_path):
     print(f"seed {SEED}")
     rng, schemes = random.Random(SEED), ("amqp", "amqp", "sybline")
-    async with beside_cluster(tmp_path, ENTRIES) as beats:
+    async with beside_cluster(tmp_path, ENTRIES + SEVERAL) as beats:
         running = [beats.start(scheme=each) for each in schemes]
         for _ in range(ROUNDS):
             await wait_for(lambda: all((tmp_path / f"started-{each.pid}").exists() for each in running), what="beats")
@@ -105,6 +118,8 @@ async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_
             await wait_for_overtaken(beats, 1, 3)
         print(f"{sum(map(len, beats.seen.values()))} occurrences through {ROUNDS} failovers")
         assert (steps_s(beats, "every 1"), steps_s(beats, "every 3")) == ({1}, {3})
+        *finished, _ = Counter(beats.dues_s("thrice")).values()
+        assert (set(finished), steps_s(beats, "thrice")) == ({3}, {0, 1})
     assert not list(tmp_path.glob("celerybeat*"))
 
 
