@@ -39,10 +39,15 @@ def set_up(app: Any) -> None:
 
 
 def _on_beat_init(sender: Any, **_: Any) -> None:
-    from sybline.celery.beat.adapting import adapt_scheduler
+    if not has_setup(sender.app):
+        return
+    try:
+        from sybline.celery.beat.adapting import adapt_scheduler
 
-    if has_setup(sender.app):
         adapt_scheduler(sender.scheduler)
+    except (ImportError, RuntimeError, TypeError) as error:
+        # Celery would only log it, and each scheduler would send every task.
+        raise SystemExit(f"sybline.celery.setup cannot extend the scheduler: {error}") from error
 
 
 class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked

@@ -9,14 +9,14 @@ from celery.utils.time import maybe_make_aware
 
 from sybline.celery import patches
 from sybline.celery.beat.clock import to_datetime
-from sybline.celery.beat.progress import REFRESH_S, Progress, Run
+from sybline.celery.beat.progress import REFRESH_S, DueRun, EntryProgress
 from sybline.celery.beat.timetables import Timetable
 
 _WAIT_S_DEFAULT: Final = 5.0
 
 
 def decide(
-    scheduler: Any, progress: Progress, times: Timetable | None, run: Run | None, now_ms: int
+    scheduler: Any, progress: EntryProgress, times: Timetable | None, run: DueRun | None, now_ms: int
 ) -> tuple[bool, int]:
     """Return whether an entry is due, and when to ask again. The application's `is_due` has the last word."""
     if progress.owed_wait_ms is not None:
@@ -33,7 +33,7 @@ def decide(
     return is_due, wait_ms
 
 
-def last_run_ms(scheduler: Any, progress: Progress) -> int:
+def last_run_ms(scheduler: Any, progress: EntryProgress) -> int:
     """Return the broker's last run, or else the entry's own, which is usually the scheduler's start."""
     if progress.state.due_ms:
         return progress.state.due_ms

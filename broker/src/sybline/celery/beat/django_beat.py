@@ -12,7 +12,7 @@ from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
 from sybline.celery import patches
 from sybline.celery.beat.clock import to_datetime
-from sybline.celery.beat.progress import Progress
+from sybline.celery.beat.progress import EntryProgress
 from sybline.celery.beat.scheduler import Scheduler
 from sybline.celery.beat.timetables import Between, Interval, Starting, Timetable, timetable_of
 from sybline.clock import Clock
@@ -39,7 +39,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         models = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
         return models if self.__only_name is None else models.filter(name=self.__only_name)
 
-    def read_times(self, progress: Progress) -> Timetable | None:
+    def read_times(self, progress: EntryProgress) -> Timetable | None:
         entry, state = progress.entry, progress.state
         if (model := getattr(entry, "model", None)) is None:
             return self.times_of(entry)

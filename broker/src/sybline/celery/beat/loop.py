@@ -13,13 +13,13 @@ from celery.app.routes import MapRoute
 
 from sybline import limits
 from sybline import schedule_headers as names
-from sybline.celery.application.subclasses import Extension
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.deciding import decide, last_run_ms
-from sybline.celery.beat.progress import OUTAGE_MS, REFRESH_S, Progress, Run
+from sybline.celery.beat.progress import OUTAGE_MS, REFRESH_S, DueRun, EntryProgress
 from sybline.celery.beat.timetables import Starting, Timetable
 from sybline.celery.links import link_of
+from sybline.celery.mixins import Extension
 from sybline.celery.send_hook import send_hook
 from sybline.schedule_headers import ScheduleState
 from sybline.util.names import shorten_name
@@ -38,7 +38,7 @@ class _DeniedError(Exception):
     """The broker has denied a publish. The argument is the schedule's state."""
 
 
-def _share_work(due: list[Progress]) -> Iterator[Progress]:
+def _share_work(due: list[EntryProgress]) -> Iterator[EntryProgress]:
     """Yield all entries in turn, but jump to a random one wherever another scheduler has been first."""
     left, was_first = deque(due), False
     while left:
@@ -53,7 +53,7 @@ class ClaimLoop:
 
     def __init__(self, scheduler: Any, app: Any, clock: ClusterClock, *, is_unchanged: bool) -> None:
         self._scheduler, self._app, self._clock, self._is_unchanged = scheduler, app, clock, is_unchanged
-        self._id, self._progress = uuid(), dict[str, Progress]()
+        self._id, self._progress = uuid(), dict[str, EntryProgress]()
         self._has_claims = self._has_warned = False
         deadline_s = app.conf.get(CATCH_UP_SETTING)
         self._deadline_ms = math.inf if deadline_s is None else max(OUTAGE_MS, 1000 * float(deadline_s))
@@ -78,14 +78,14 @@ class ClaimLoop:
         entries, now_ms = self._scheduler.schedule, self._clock.now_ms()
         for key, entry in entries.items():
             if (known := self._progress.get(key)) is None or known.is_removed:
-                known = self._progress[key] = Progress(key, entry, now_ms, ScheduleState(sent_unclaimed=1))
+                known = self._progress[key] = EntryProgress(key, entry, now_ms, ScheduleState(sent_unclaimed=1))
             if known.schedule is not (schedule := getattr(entry, "schedule", None)):
                 known.wake_ms = 0
             known.entry, known.schedule = entry, schedule
         for key in self._progress.keys() - entries.keys():
             self._progress[key].wake_ms, self._progress[key].is_removed = 0, True
 
-    def _attempt(self, progress: Progress) -> bool:
+    def _attempt(self, progress: EntryProgress) -> bool:
         """Take an entry's next step. Return False if the others would fail too."""
         producer, progress.was_first, clock = None, False, self._clock
         try:
@@ -106,7 +106,7 @@ class ClaimLoop:
         progress.failures = 0
         return True
 
-    def _on_denied(self, progress: Progress, state: ScheduleState) -> bool:
+    def _on_denied(self, progress: EntryProgress, state: ScheduleState) -> bool:
         if state.clock_ms:
             self._clock.correct(state.clock_ms)
             progress.owed_wait_ms = None
@@ -117,7 +117,7 @@ class ClaimLoop:
             progress.retry_s = self._clock.monotonic_s() + _POLL_S
         return True
 
-    def _step(self, progress: Progress) -> None:
+    def _step(self, progress: EntryProgress) -> None:
         self._report_outcome(progress)
         progress.route, clock = sending.route_of(self._app, progress.entry), self._clock
         is_refresh = self._refresh(progress)
@@ -129,11 +129,11 @@ class ClaimLoop:
         if times is not None:
             run = progress.next_run(times, now_ms)
         else:
-            run = Run(progress.state.claimed_ms) if progress.state.claimed_ms else None
+            run = DueRun(progress.state.claimed_ms) if progress.state.claimed_ms else None
         is_due, wait_ms = decide(self._scheduler, progress, times, run, now_ms)
         if is_due:
             is_listed = run is not None and run.due_ms <= now_ms
-            self._run(progress, times, run if run and is_listed else Run(max(now_ms, progress.state.due_ms + 1)))
+            self._run(progress, times, run if run and is_listed else DueRun(max(now_ms, progress.state.due_ms + 1)))
             progress.wake_ms = 0 if is_listed else now_ms + wait_ms
         else:
             self._announce(progress, times, run, is_refresh=is_refresh)
@@ -141,7 +141,7 @@ class ClaimLoop:
         if is_refresh:
             progress.refresh_s = clock.monotonic_s() + REFRESH_S
 
-    def _refresh(self, progress: Progress) -> bool:
+    def _refresh(self, progress: EntryProgress) -> bool:
         """Read the schedule's state if it is time for that, and return whether it is."""
         if not self._has_claims and link_of(self._scheduler.connection) is not None:
             probe = _PROBE | {names.SCHEDULER_HEADER: self._id}
@@ -160,7 +160,7 @@ class ClaimLoop:
             progress.learn(state)
         return is_refresh
 
-    def _go_without_claims(self, progress: Progress) -> None:
+    def _go_without_claims(self, progress: EntryProgress) -> None:
         if not self._has_warned:
             log.warning("beat: Until all members run Sybline 0.9.0, every scheduler calls apply_entry for every run")
         self._has_warned = True
@@ -168,7 +168,9 @@ class ClaimLoop:
             window_ms = _UNCLAIMED_CATCH_UP_MS if self._deadline_ms == math.inf else int(self._deadline_ms)
             progress.state = progress.state._replace(next_ms=progress.since_ms - window_ms)
 
-    def _announce(self, progress: Progress, times: Timetable | None, run: Run | None, *, is_refresh: bool) -> None:
+    def _announce(
+        self, progress: EntryProgress, times: Timetable | None, run: DueRun | None, *, is_refresh: bool
+    ) -> None:
         if times is None:
             if is_refresh:  # Such a schedule has no next time, so only this keeps its record.
                 last_ms = last_run_ms(self._scheduler, progress)
@@ -180,7 +182,7 @@ class ClaimLoop:
             self._publish(progress, self._headers(progress, next_ms))
             progress.learn(progress.state._replace(next_ms=next_ms))
 
-    def _run(self, progress: Progress, times: Timetable | None, run: Run) -> None:
+    def _run(self, progress: EntryProgress, times: Timetable | None, run: DueRun) -> None:
         next_ms, name = times.after(run.due_ms) if times else None, progress.entry.name
         headers, late_ms = self._headers(progress, next_ms), self._clock.now_ms() - run.due_ms
         claim, outcome = headers | {names.CLAIM_HEADER: run.due_ms}, "skipped"
@@ -200,7 +202,7 @@ class ClaimLoop:
         progress.outcome = claim | {names.OUTCOME_HEADER: outcome} if outcome and self._has_claims else None
         self._report_outcome(progress)
 
-    def _claim(self, progress: Progress, headers: dict[str, Any]) -> bool:
+    def _claim(self, progress: EntryProgress, headers: dict[str, Any]) -> bool:
         """Claim an occurrence, unless the last run has changed since the decision. Return False if it is paused."""
         headers = headers | {names.LAST_RUN_HEADER: progress.state.due_ms or 1}
         state = sending.publish_headers(self._scheduler.producer, progress.route, headers) if self._has_claims else None
@@ -208,7 +210,7 @@ class ClaimLoop:
             raise _DeniedError(state)
         return state is None
 
-    def _send(self, progress: Progress, times: Timetable | None, run: Run, headers: dict[str, Any]) -> str:
+    def _send(self, progress: EntryProgress, times: Timetable | None, run: DueRun, headers: dict[str, Any]) -> str:
         """Run the application's code. Return the claim's outcome, or "" if the broker knows it."""
         entry, state, now_ms = progress.entry, progress.state, self._clock.now_ms
         if times is None and state.sent_unclaimed and (last_ms := last_run_ms(self._scheduler, progress)) < run.due_ms:
@@ -231,7 +233,7 @@ class ClaimLoop:
             return "sent" if is_numbered else ""
         return "skipped"
 
-    def _is_one_publish(self, progress: Progress) -> bool:
+    def _is_one_publish(self, progress: EntryProgress) -> bool:
         """Return whether one task goes to the claim's queue, and nothing is saved. That task can end the claim."""
         task, app = self._app.tasks.get(progress.entry.task), self._app
         return (
@@ -242,12 +244,12 @@ class ClaimLoop:
             and not progress.route["exchange"]
         )
 
-    def _report_outcome(self, progress: Progress) -> None:
+    def _report_outcome(self, progress: EntryProgress) -> None:
         if progress.outcome is not None:
             self._publish(progress, progress.outcome | {names.CLOCK_HEADER: 0})
             progress.outcome = None
 
-    def _headers(self, progress: Progress, next_ms: int | None) -> dict[str, Any]:
+    def _headers(self, progress: EntryProgress, next_ms: int | None) -> dict[str, Any]:
         return {
             names.SCHEDULE_HEADER: shorten_name(str(progress.entry.name), limits.SCHEDULE_NAME_BYTES_MAX),
             names.DUE_HEADER: 0,
@@ -257,6 +259,6 @@ class ClaimLoop:
             names.SCHEDULER_HEADER: self._id if self._has_claims else "",
         }
 
-    def _publish(self, progress: Progress, headers: dict[str, Any]) -> None:
+    def _publish(self, progress: EntryProgress, headers: dict[str, Any]) -> None:
         if (state := sending.publish_headers(self._scheduler.producer, progress.route, headers)) is not None:
             raise _DeniedError(state)

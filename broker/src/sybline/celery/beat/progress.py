@@ -12,7 +12,7 @@ REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment
 _LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
 
 
-class Run(NamedTuple):
+class DueRun(NamedTuple):
     """An occurrence to send."""
 
     due_ms: int
@@ -20,7 +20,7 @@ class Run(NamedTuple):
 
 
 @dataclass(slots=True)
-class Progress:
+class EntryProgress:
     """How far this scheduler has come with one entry. Times in seconds are monotonic."""
 
     key: str
@@ -47,7 +47,7 @@ class Progress:
             self.owed_wait_ms = None
         self.state = state._replace(due_ms=max(state.due_ms, self.state.due_ms), clock_ms=0)
 
-    def next_run(self, times: Timetable, now_ms: int) -> Run | None:
+    def next_run(self, times: Timetable, now_ms: int) -> DueRun | None:
         """Return the first occurrence that is not done, or after an outage the latest."""
         state = self.state
         # Without a history of its own, an entry owes only the runs that some scheduler has expected.
@@ -57,5 +57,5 @@ class Progress:
             return None
         is_recent = now_ms - max(first_ms, state.claim_end_ms) <= OUTAGE_MS and now_ms - first_ms <= _LAG_MS_MAX
         if first_ms > now_ms or (is_recent and (state.due_ms or state.next_ms)):
-            return Run(first_ms)
-        return Run(times.latest(now_ms, now_ms - first_ms + 1) or first_ms, first_ms)
+            return DueRun(first_ms)
+        return DueRun(times.latest(now_ms, now_ms - first_ms + 1) or first_ms, first_ms)

@@ -10,7 +10,7 @@ from sybline.celery.application.sending import has_setup
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock
 from sybline.celery.beat.loop import ClaimLoop
-from sybline.celery.beat.progress import Progress
+from sybline.celery.beat.progress import EntryProgress
 from sybline.celery.beat.timetables import Timetable, timetable_of
 from sybline.celery.links import link_of
 from sybline.clock import Clock, SystemClock
@@ -42,7 +42,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         """Return the due times of an entry, or None if its schedule's class decides by itself."""
         return timetable_of(entry.schedule)
 
-    def read_times(self, progress: Progress) -> Timetable | None:
+    def read_times(self, progress: EntryProgress) -> Timetable | None:
         """Like `times_of`, for a subclass whose entries have a history that other schedulers change."""
         return self.times_of(progress.entry)
 
