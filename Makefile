@@ -301,6 +301,8 @@ BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))
 BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--jobs $(N))
 ## 1,000 periodic jobs that three schedulers send in the same minute
 BENCH.schedules = tests.bench.schedules
+## the CPU time of a job history under Celery, and a search among a million records
+BENCH.job-history = tests.bench.job_history
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n

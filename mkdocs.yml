@@ -70,8 +70,10 @@ nav:
           - production.md
           - long-jobs.md
       - Find and repair jobs:
+          - on-call.md
           - finding-jobs.md
           - job-page.md
+          - job-history.md
           - retries.md
           - dead-letters.md
       - Scale workers:

@@ -24,7 +24,7 @@ def prometheus(cluster: Cluster, directory: Path, *rules: Path) -> Iterator[str]
             "targets": [f"127.0.0.1:{cluster[member].http_port}"],
             "labels": {"namespace": "shop", "sybline_io_cluster": "orders", "pod": f"orders-{member - 1}"},
         }
-        for member in (1, 2, 3)
+        for member in cluster.members
     ]
     job = {"job_name": "sybline", "scrape_interval": "1s", "static_configs": targets}
     settings = {"global": {"evaluation_interval": "1s"}, "rule_files": list(map(str, rules)), "scrape_configs": [job]}

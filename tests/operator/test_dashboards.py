@@ -78,7 +78,7 @@ def member_page() -> str:
     metrics.watch_consumer_timeouts(lambda: defaultdict(lambda: 1))
     metrics.watch_jobs(lambda: [(queue_key(1, "q"), "invoice", JobCounts())])
     metrics.watch_settings(Mock(reloads=0, refusals=0, pending=()))
-    overdue = {"q": {"nightly": Schedule(next_ms=1)}}
+    overdue = {"q": {"nightly": Schedule(next_ms=1, skipped_in_a_row=1, missed_ms=1), "paused": Schedule(paused=True)}}
     with patch.multiple(VhostReads, name="shop", schedules=lambda _: overdue, wall_ms_at=lambda *_: 10**6):
         return metrics.render().decode()
 

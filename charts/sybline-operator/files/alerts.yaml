@@ -200,6 +200,58 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#a-queue-rejects-publishes
+      # increase() misses a failure before the first scrape of a new queue, so the second part looks for series that
+      # are new although their cluster was already scraped.
+      - alert: SyblineJobsFailing
+        expr: >-
+          max by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_messages_dead_lettered_total{reason=~"discarded|delivery_limit"}[15m])) > 0
+          or (
+            max by (namespace, sybline_io_cluster, vhost, queue) (sybline_messages_dead_lettered_total{reason=~"discarded|delivery_limit"}) > 0
+            unless max by (namespace, sybline_io_cluster, vhost, queue) (last_over_time(sybline_messages_dead_lettered_total{reason=~"discarded|delivery_limit"}[15m] offset 15m))
+            and on (namespace, sybline_io_cluster) sybline_exchanges offset 15m
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed, and are dead letters now"
+          runbook_url: docs/on-call.md#jobs-are-failing
+      # A framework may retry for days before a job is a dead letter. `for` exceeds the range, so one burst is not enough.
+      - alert: SyblineJobsKeepRetrying
+        expr: >-
+          (
+            sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_retries_published_total[15m]))
+            + sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total{outcome="requeued"}[15m]))
+          ) > 0.9 * sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total[15m]))
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry"
+          runbook_url: docs/on-call.md#jobs-keep-retrying
+      # The last two parts stand for consumers that poll. Ten minutes leave an autoscaler time to start a node.
+      - alert: SyblineQueueWithoutConsumer
+        expr: >-
+          max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_due_messages) > 0
+          unless sum by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_push_consumers) > 0
+          unless max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="leased"}) > 0
+          unless max by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_messages_delivered_total[2m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no consumer"
+          runbook_url: docs/on-call.md#a-queue-has-no-consumer
+      - alert: SyblineJobsWaitTooLong
+        expr: min by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_due_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes"
+          runbook_url: docs/on-call.md#jobs-wait-too-long
+      - alert: SyblineSchedulePaused
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_paused) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
+          runbook_url: docs/on-call.md#a-pause-was-forgotten
       # It fires after 4 minutes, before the default lease of a polling consumer expires and resets the age.
       - alert: SyblineMessageUnacked
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
@@ -220,13 +272,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
-          runbook_url: docs/flow-control.md#pause
+          runbook_url: docs/on-call.md#a-pause-was-forgotten
       - alert: SyblineGroupPaused
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_group_pause_seconds) > 3600
         labels: {severity: warning}
         annotations:
           summary: "A group of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
-          runbook_url: docs/flow-control.md#one-group
+          runbook_url: docs/on-call.md#a-pause-was-forgotten
       # Together, these two watch every deletion that no consumer and no administrator asked for.
       - alert: SyblineMessagesDeleted
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m])) > 0

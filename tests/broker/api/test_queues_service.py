@@ -230,6 +230,7 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("FindMessages", {}, "PeekQueue"),
         ("CountMessages", {}, "PeekQueue"),
         ("ListGroups", {}, "PeekQueue"),
+        ("FindJobRuns", {}, "PeekQueue"),
         ("ForgetSchedule", {"schedule": "s"}, "CreateQueue"),
         ("CancelByKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k"}, "PurgeQueue"),

@@ -2,6 +2,7 @@
 
 import json
 import random
+from datetime import timedelta
 
 import pytest
 
@@ -10,6 +11,7 @@ from sybline.delivery import job_recorder
 from sybline.delivery.job_recorder import JobRecorder
 from sybline.delivery.job_records import RetryRecord, RunRecord
 from sybline.errors import NoLeader
+from sybline.job_support import job_defaults_arguments, read_history_ms
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.service import job_history
 from sybline.unknown_jobs import WAITED_HEADER
@@ -257,3 +259,21 @@ async def test_reading_needs_the_permission_to_peek_at_the_queue(scene, typed):
     assert (await scene.call("FindJobRuns", user="ann", name="open")).enabled
     with pytest.raises(Exception, match="PeekQueue"):
         await scene.call("FindJobRuns", user="ann", name="q")
+
+
+@pytest.mark.parametrize("version", [8, 9])
+async def test_worker_sets_keeps_and_ends_the_history_once_the_cluster_is_upgraded(version, caplog):
+    async with serving_amqp(version=version) as amqp:
+        channel, server = await confirming(amqp, "q"), {"capabilities": {"sybline.job-history": version == 9}}
+        for history, expected_ms in (("1m", 60_000), (None, 60_000), (timedelta(seconds=5), 5_000), (0, 0)):
+            arguments = job_defaults_arguments("q", read_history_ms(history), server)
+            await channel.call("queue.declare", queue="q", passive=True, arguments=arguments)
+            queue = amqp.api.log.machine.queue("q")
+            assert (queue.has_job_defaults, queue.options.job_history_ms) == (True, expected_ms * (version == 9))
+    assert ("has no job history yet" in caplog.text) == (version == 8)
+
+
+@pytest.mark.parametrize("history", [True, 86_400, "week", "400d", timedelta(days=-1)])
+def test_history_that_is_no_duration_is_rejected(history):
+    with pytest.raises(ValueError, match="history must be a duration"):
+        read_history_ms(history)

@@ -1,6 +1,7 @@
 """The figures of real Celery workers are exact, and name the member whose part a failover has taken."""
 
 import os
+from collections import Counter
 from urllib.parse import quote
 
 import pytest
@@ -50,6 +51,10 @@ async def test_counts_are_exact_across_a_failover(tmp_path, scheme):
                 await app.wait(lambda: has(2, "member_missing"), "both rounds are counted, without the old leader")
                 await cluster.restart(leader)
                 await app.wait(lambda: has(2, "member_started"), "the old leader has reported its start")
+                request = pb.FindJobRunsRequest(name="jobs", page_size=100)
+                history = await ask(cluster[leader].address, "Queues.FindJobRuns", request)
+                assert Counter(each.outcome for each in history.runs) == {"done": 16, "retried": 16, "failed": 8}
+                assert all(each.worker.startswith("celery@") for each in history.runs)
                 jobs = {each.job: each for each in (await read()).jobs}
                 assert (jobs[INVOICE].run.count, jobs[INVOICE].wait.count) == (8, 8)
                 assert jobs[INVOICE].run.p50_ms >= 290  # A busy machine only adds to it.

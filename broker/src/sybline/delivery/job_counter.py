@@ -128,10 +128,8 @@ class JobCounter:
         if (counted := machine.counted_queue(queue)) is None:
             return
         jobs = self._open_queue(queue, counted.number) if counted.has_figures else None
-        runs, worker = (
-            self.running.setdefault((queue, holder), {}),
-            self._expect_records(queue, holder, counted.history),
-        )
+        runs = self.running.setdefault((queue, holder), {})
+        worker = self._expect_records(queue, holder, counted.history)
         to_wall = machine.log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
         now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
         published_ms, ready_ms = -1, 0

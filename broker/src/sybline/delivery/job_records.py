@@ -37,7 +37,7 @@ class RetryRecord(Struct, array_like=True, gc=False):
     error: str
 
 
-class Batch(Struct, array_like=True, gc=False):
+class RecordBatch(Struct, array_like=True, gc=False):
     """One message of the stream. Its parts are compressed, and empty if they have no records."""
 
     runs: bytes
@@ -45,7 +45,7 @@ class Batch(Struct, array_like=True, gc=False):
     count: int  # Of runs.
 
 
-decode_batch: Final = msgpack.Decoder(Batch).decode
+decode_batch: Final = msgpack.Decoder(RecordBatch).decode
 decode_runs: Final = msgpack.Decoder(list[RunRecord]).decode
 decode_retries: Final = msgpack.Decoder(list[RetryRecord]).decode
 
@@ -54,7 +54,7 @@ def encode_batch(records: Sequence[RunRecord | RetryRecord]) -> bytes:
     """Return the body of a message."""
     runs = [each for each in records if type(each) is RunRecord]
     retries = [each for each in records if type(each) is RetryRecord]
-    return msgpack.encode(Batch(_compress(runs), _compress(retries), len(runs)))
+    return msgpack.encode(RecordBatch(_compress(runs), _compress(retries), len(runs)))
 
 
 def _compress(records: Sequence[Struct]) -> bytes:

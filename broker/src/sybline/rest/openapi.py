@@ -67,6 +67,7 @@ _REQUIRED: Final = {
     "sybline.v1.IdentifyMemberRequest": "address",
     "sybline.v1.ListGroupExceptionsRequest": "name",
     "sybline.v1.ListGroupsRequest": "name",
+    "sybline.v1.FindJobRunsRequest": "name",
     "sybline.v1.ConfigureScheduleRequest": "name schedule",
     "sybline.v1.ForgetScheduleRequest": "name schedule",
     "sybline.v1.ListReadersRequest": "name",

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.delivery import job_records
-from sybline.delivery.job_records import Batch, RetryRecord, RunRecord
+from sybline.delivery.job_records import RecordBatch, RetryRecord, RunRecord
 from sybline.service.call import Call
 from sybline.service.jobs import MessageContent
 from sybline.service.message_filter import MessageFilter
@@ -88,7 +88,7 @@ class HistorySearch:
         self.scanned = 0
         self._texts = [each.lower().encode() for each in wanted.texts if each and each.isascii()]
         self._read: list[tuple[int, int]] = []  # The log time and the offset of each batch, newest first.
-        self._pending: deque[tuple[int, int, Batch]] = deque()  # Likewise, those that are not evaluated yet.
+        self._pending: deque[tuple[int, int, RecordBatch]] = deque()  # Likewise, those that are not evaluated yet.
         self._retries: dict[str, list[RetryRecord]] = {}  # By the id of the job.
 
     def _stream(self) -> StreamView:
@@ -144,7 +144,7 @@ class HistorySearch:
                     await self._scanner.wait_for_turn()
         return bool(pending)
 
-    async def _read_slice(self) -> list[tuple[int, int, Batch]]:
+    async def _read_slice(self) -> list[tuple[int, int, RecordBatch]]:
         ranges = self._take_last_ranges()
         return [
             (row.published_ms, row.position + at, job_records.decode_batch(row.bodies[at * row.size :][: row.size]))
@@ -174,7 +174,7 @@ class HistorySearch:
         errors = "\n".join({each.error for each in retries}).encode().lower()
         self._texts = [each for each in self._texts if each not in errors]  # A run gets the error of its retry.
 
-    def _evaluate(self, at_ms: int, offset: int, batch: Batch) -> Iterator[tuple[_Place, RunRecord]]:
+    def _evaluate(self, at_ms: int, offset: int, batch: RecordBatch) -> Iterator[tuple[_Place, RunRecord]]:
         self.scanned += batch.count
         encoded = job_records.decompress(batch.runs)
         if self._texts and not all(map(encoded.lower().__contains__, self._texts)):

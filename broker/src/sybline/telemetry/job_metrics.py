@@ -3,6 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, TypeAlias
 
+from sybline import limits
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.vhosts.names import QueueKey, name_of, vhost_of
 from sybline.telemetry import job_counts
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
@@ -30,6 +33,17 @@ _REPUBLISHED: Final = Family(
 )
 _WAIT: Final = Family("sybline_job_wait_seconds", "histogram", "Time from when a job was due to its first delivery.")
 _RUN: Final = Family("sybline_job_run_seconds", "histogram", "Time from the delivery of a job to its ack or nack.")
+_HISTORY: Final = Family("sybline_job_history_bytes", "gauge", "Size of the queue's job history, if it has one.")
+
+
+def render_history_metrics(machine: StateMachine, queues: Iterable[QueueStats], vhosts: Mapping[int, str]) -> str:
+    """Return the sizes of job histories in the text format. All members report the same."""
+    samples = [
+        (queue_labels(each.name, vhosts[each.vhost]), history.size_bytes)
+        for each in queues
+        if each.options.job_history_ms and each.vhost in vhosts and (history := machine.job_history(each.key))
+    ]
+    return render_family(_HISTORY, samples[: limits.QUEUE_METRIC_SERIES_MAX])
 
 
 def render_job_metrics(jobs: Iterable[CountedJob], vhosts: Mapping[int, str]) -> str:

@@ -20,7 +20,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.amqp_metrics import AmqpCounts, render_amqp_metrics
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
-from sybline.telemetry.job_metrics import CountedJob, render_job_metrics
+from sybline.telemetry.job_metrics import CountedJob, render_history_metrics, render_job_metrics
 from sybline.telemetry.member_metrics import MetricsSource, render_cluster_totals, render_member_metrics
 from sybline.telemetry.queue_metrics import QueueMetrics
 from sybline.telemetry.schedule_metrics import render_schedule_metrics
@@ -237,6 +237,7 @@ class Metrics:
             render_vhost_metrics(map(machine.vhost, vhosts)),
             render_schedule_metrics(map(machine.vhost, vhosts), member.now_ms()),
             render_job_metrics(self._list_jobs(), vhosts),
+            render_history_metrics(machine, queues, vhosts),
         ]
 
 

@@ -16,7 +16,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.queue_options import fill_ratios
-from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
+from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
@@ -28,6 +28,7 @@ from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.telemetry.exposition import Family, label_text, render_family
 from sybline.telemetry.vhost_metrics import vhost_label
+from sybline.telemetry.work_metrics import render_work_metrics
 
 OTHER: Final = "_other"
 _OTHER_LABELS: Final = label_text(queue=OTHER)
@@ -238,6 +239,8 @@ class QueueMetrics:
             render_family(_UNIQUE_KEYS, [(labels, each.unique_keys) for labels, each in unique]),
         ]
         parts += _render_budgets(rows[: len(shown)], others)
+        series = [(labels, [queue]) for labels, queue in rows[: len(shown)]]
+        parts.append(render_work_metrics([*series, (_OTHER_LABELS, others)], now_ms))
         pauses = [(labels, each.groups) for labels, each in rows if each.groups.paused]
         parts += [
             render_family(_PAUSED_GROUPS, [(labels, each.paused) for labels, each in pauses]),
@@ -323,6 +326,7 @@ def _zero_dead_letter_counts(queue: QueueStats) -> dict[str, int]:
     """Return a zero count for each dead-letter reason that the queue's options make possible."""
     features = queue.options
     implied = {EXPIRED: features.message_ttl_ms > 0, OVERFLOW: features.overflow == "drop_oldest"}
+    implied |= {DISCARDED: True, DELIVERY_LIMIT: queue.retry_limit >= 0}
     has_target = queue.dead_letters or features.routes_dead_letters
     return {reason: 0 for reason, is_implied in implied.items() if is_implied and has_target}
 

@@ -27,11 +27,14 @@ _MISSED: Final = Family(
     "gauge",
     "How long ago a run was due that a periodic job has given up since its last one, for the 100 latest.",
 )
+_PAUSED: Final = Family(
+    "sybline_schedule_paused", "gauge", "1 for a periodic job that is paused, for up to 100 of them."
+)
 
 
 def render_schedule_metrics(vhosts: Iterable[VhostReads], now_ms: int) -> str:
     """Return the metrics in the text format. `now_ms` is the log time."""
-    counts, overdue, skipping, missed = [], [], [], []
+    counts, overdue, skipping, missed, paused = [], [], [], [], []
     for vhost in vhosts:
         wall_ms = vhost.wall_ms_at(now_ms)
         for queue, table in vhost.schedules().items():
@@ -40,12 +43,15 @@ def render_schedule_metrics(vhosts: Iterable[VhostReads], now_ms: int) -> str:
             for name, row in table.items():
                 if late_ms := row.overdue_ms(wall_ms):
                     overdue.append((late_ms // 1000, labels, name))
+                if row.paused:
+                    paused.append((1, labels, name))
                 if row.skipped_in_a_row:
                     skipping.append((row.skipped_in_a_row, labels, name))
                 if row.missed_ms and not row.paused:
                     missed.append(((wall_ms - row.missed_ms) // 1000, labels, name))
     return (
         render_family(_SCHEDULES, counts[: limits.QUEUE_METRIC_SERIES_MAX])
+        + _render(_PAUSED, paused[:_SERIES_MAX])
         + _render(_SKIPPING, nlargest(_SERIES_MAX, skipping))
         + _render(_MISSED, nsmallest(_SERIES_MAX, missed))
         + _render(_OVERDUE, nsmallest(_SERIES_MAX, overdue))

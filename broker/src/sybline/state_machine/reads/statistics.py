@@ -1,6 +1,8 @@
 """The counts that metrics and listings show."""
 
 from collections.abc import Iterator
+from itertools import islice
+from typing import Final
 
 from msgspec import Struct
 
@@ -9,6 +11,7 @@ from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.group_limits import GroupLimits
+from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.queues.uniqueness import DUPLICATE
 from sybline.state_machine.state import State
@@ -16,6 +19,8 @@ from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.state_machine.vhosts.totals import MessageTotals, totals_of
+
+_HEADS_MAX: Final = 16  # The ranges of each list among which `_oldest_due_ms` looks.
 
 
 class StreamStats(Struct, frozen=True):
@@ -77,6 +82,7 @@ class QueueStats(Struct, frozen=True):
     stream: StreamStats | None = None
     throttle: Throttle | None = None
     expiring: int = 0  # The messages that have a TTL.
+    oldest_due_ms: int | None = None  # When the oldest message that awaits its first delivery became ready.
     unique_keys: int = 0  # Those that are taken.
     groups: GroupStats = GroupStats()
     error_text_bytes: int = 0  # Its part of ALL_ERRORS_BYTES_MAX.
@@ -186,6 +192,7 @@ def _stats(queue: Queue) -> QueueStats:
         bytes=queue.bytes,
         consumers=len(queue.subscribers.line if queue.subscribers and queue.subscribers.line else queue.holdings),
         oldest_ms=_oldest_ms(queue),
+        oldest_due_ms=_oldest_due_ms(queue),
         counters=counters.copied(),
         number=queue.number,
         oldest_unacked_ms=min(queue.leased.earliest_since_ms().values(), default=None),
@@ -227,3 +234,23 @@ def _oldest_ms(queue: Queue) -> int | None:
     """Return when the oldest message was enqueued, or None. Delayed publishes count only once they are due."""
     firsts = (*(level.fresh.first() for level in queue.levels), *(spans.first() for spans in queue.range_sets))
     return min((first.entered_s * 1000 for first in firsts if first is not None), default=None)
+
+
+def _oldest_due_ms(queue: Queue) -> int | None:
+    """A requeued message does not count, because the state does not say when its backoff has ended."""
+    heads = [level.fresh.first() for level in queue.levels]
+    for spans in (*(level.returned for level in queue.levels), _list_unpaused_blocked(queue)):
+        heads.append(next((each for each in islice(spans, _HEADS_MAX) if each and not each.acquired_count), None))
+    return min((each.entered_s * 1000 for each in heads if each is not None), default=None)
+
+
+def _list_unpaused_blocked(queue: Queue) -> Iterator[MessageRange | None]:
+    """Yield the blocked messages. While a group is paused, yield only the next one of each group that awaits a turn."""
+    if queue.marked is None:
+        return
+    if queue.turns is None or queue.group_limits is None or not queue.group_limits.held.paused_messages:
+        yield from queue.marked.blocked
+        return
+    for line in queue.turns.lines.values():
+        for group in (queue.marked.groups[row[2]] for row in line):
+            yield queue.marked.blocked.at(group.key_at(group.slots)) if group.blocked else None
