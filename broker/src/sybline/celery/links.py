@@ -6,6 +6,7 @@ from typing import Any, Final, Protocol
 from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
+from sybline.celery import patches
 from sybline.job_support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
@@ -48,7 +49,7 @@ class AmqpLink:
         client, returned = channel.connection.client, list[str]()
         # Only channels with tasks get confirms. Events need none, and their confirms can block a gevent worker.
         if client.transport_options.get("confirm_publish", True):
-            channel.basic_publish = channel.basic_publish_confirm
+            patches.CONFIRMS.apply(channel, channel.basic_publish_confirm)
 
         def on_return(error: Any, *_: Any) -> None:
             returned.append(error.reply_text)

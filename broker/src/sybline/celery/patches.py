@@ -80,6 +80,12 @@ TASK_SENDER: Final = Patch(
     "_create_task_sender",
     "Our subclass overrides it. A receiver of `before_task_publish` can neither reject a call nor await a confirm.",
 )
+CONFIRMS: Final = Patch(
+    "sender",
+    "amqp:Channel",
+    "basic_publish",
+    "py-amqp turns confirms on in the same way, but only for all channels of a connection.",
+)
 BACKEND: Final = Patch(
     "sender",
     "celery:Celery",

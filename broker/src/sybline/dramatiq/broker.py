@@ -19,7 +19,7 @@ from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroke
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
-from sybline.dramatiq.consumer import JobConsumer
+from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
 from sybline.dramatiq.middleware import JobMiddleware
 from sybline.job_options import JobOptions
@@ -166,7 +166,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self.declare_queue(queue_name, ensure=True)
         if queue_name == q_name(queue_name):  # A delay queue holds only the messages of earlier senders.
             self._set_job_defaults(queue_name)
-        return JobConsumer(super().consume(queue_name, prefetch, timeout))
+        return ActorConsumer(super().consume(queue_name, prefetch, timeout))
 
     def _name_connections(self) -> None:
         """Give this worker's later connections its name. The constructor may have run in another process."""

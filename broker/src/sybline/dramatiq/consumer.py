@@ -19,7 +19,7 @@ from sybline.util.error_texts import describe_error
 log = logging.getLogger(__name__)
 
 
-class JobConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
+class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
     """Wraps the consumer of the broker's `consumer_class`, which an application may have replaced."""
 
     def __init__(self, inner: Any) -> None:

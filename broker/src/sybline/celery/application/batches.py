@@ -17,10 +17,10 @@ from sybline.celery.application.task_headers import sent_chord, with_resend_key
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.links import AmqpLink, link_of
 
-_batches: ContextVar[tuple["Batch", ...]] = ContextVar("batches", default=())
+_batches: ContextVar[tuple["OpenBatch", ...]] = ContextVar("batches", default=())
 
 
-class Batch:
+class OpenBatch:
     """Sends tasks with one producer. After its first error it sends nothing more, which bounds its report."""
 
     def __init__(self, app: Any, producer: Any, timeout_s: float | None, *, is_group: bool) -> None:
@@ -135,11 +135,11 @@ def _caller() -> object:
     return os.getpid(), get_ident()
 
 
-def _own_batches() -> list[Batch]:
+def _own_batches() -> list[OpenBatch]:
     return [each for each in _batches.get() if each.owner == _caller()]
 
 
-def find_batch(app: Any) -> Batch | None:
+def find_batch(app: Any) -> OpenBatch | None:
     """Return the caller's open batch for an application, or for a proxy of it."""
     return next((each for each in _own_batches() if each.app.amqp is app.amqp), None)
 
@@ -154,14 +154,14 @@ def flush_batches() -> None:
 @contextmanager
 def open_batch(
     app: Any, *, is_group: bool = False, producer: Any = None, timeout_s: float | None = None
-) -> Iterator[Batch]:
+) -> Iterator[OpenBatch]:
     """Join the caller's batch, or begin one."""
     if (outer := find_batch(app)) is not None:
         with outer.block():
             yield outer
         return
     with ExitStack() as last, app.producer_or_acquire(producer) if is_group else _own_producer(app) as acquired:
-        batch = Batch(app, acquired, timeout_s, is_group=is_group)
+        batch = OpenBatch(app, acquired, timeout_s, is_group=is_group)
         token = _batches.set((*_batches.get(), batch))
         try:
             with batch.block():
