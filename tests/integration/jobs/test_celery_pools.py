@@ -46,7 +46,8 @@ async def reconnect(app: JobApp, address: str) -> None:
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"] if IS_WHOLE else ["prefork"])
 async def test_stopping_worker_that_has_reconnected_keeps_its_tasks(tmp_path: Path, monkeypatch, pool: str) -> None:
-    monkeypatch.setenv("HEARTBEAT_S", str(HEARTBEAT_S))
+    heartbeat_s = 8 if pool == "gevent" else HEARTBEAT_S  # Its loop notices a stop only after 2 s without a frame.
+    monkeypatch.setenv("HEARTBEAT_S", str(heartbeat_s))
     async with serving_jobs(tmp_path, "pools_app") as (app, broker, address):
         await start(app, f"-P {pool} --without-heartbeat " + ("--autoscale 2,1" if pool == "prefork" else "-c 2"))
         await reconnect(app, address)
@@ -54,7 +55,7 @@ async def test_stopping_worker_that_has_reconnected_keeps_its_tasks(tmp_path: Pa
         await app.run(f"for name in {names}: held.delay(name)")
         await app.wait(lambda: len(app.notes("start")) == len(names), "all slots are busy")
         stopped = asyncio.create_task(app.stop_worker())
-        await asyncio.sleep(3 * HEARTBEAT_S)  # The broker waits for two.
+        await asyncio.sleep(3 * heartbeat_s)  # The broker waits for two.
         assert (await broker.queue_info("jobs")).leased == len(names)
         (tmp_path / "brief").touch()
         await peek(app, address, "jobs", 1)
@@ -136,6 +137,40 @@ class TestLongForms:
             await app.wait_until_empty(broker, "small")
             assert len(app.notes("start")) == 2
             assert "Connection to broker lost" not in app.log
+
+    async def test_stopping_worker_acks_a_task_that_its_process_starts_late(self, tmp_path: Path) -> None:
+        async with serving_jobs(tmp_path, "pools_app") as (app, broker, _):
+            await start(app, "-c 1")
+            child = int(await app.run("print(find_process.delay().get())"))
+            await app.wait_until_empty(broker)
+            os.kill(child, signal.SIGSTOP)
+            await app.run("short.delay()")
+            await app.wait(lambda: len(app.notes("received")) == 2, "the worker has the task")
+            stopped = asyncio.create_task(app.stop_worker())
+            await app.wait(lambda: app.notes("stopping"), "the worker stops")
+            await app.run("app.control.ping(timeout=0.5)")  # This wakes its loop.
+            os.kill(child, signal.SIGCONT)
+            await stopped
+            info = await broker.queue_info("jobs")
+            assert info.ready + info.leased + len(app.notes("short")) == 1
+
+    async def test_stopping_worker_passes_on_a_late_task(self, tmp_path: Path) -> None:
+        async with serving_jobs(tmp_path, "pools_app") as (app, broker, _):
+            await start(app, "-P threads -c 4")
+            await app.run("held.delay('long')")
+            await app.wait(lambda: app.notes("start"), "the task runs")
+            (tmp_path / "hold-the-stop").touch()
+            stopped = asyncio.create_task(app.stop_worker())
+            await app.wait(lambda: app.notes("stopping"), "the worker stops")
+            await app.run("for _ in range(3): short.delay()")
+            (tmp_path / "hold-the-stop").unlink()
+
+            async def holds_only_one() -> bool:
+                return (await broker.queue_info("jobs")).leased == 1
+
+            await app.wait(holds_only_one, "the other tasks have run or are requeued")
+            (tmp_path / "long").touch()
+            await stopped
 
     async def test_soft_shutdown_keeps_its_task(self, tmp_path: Path, monkeypatch) -> None:
         monkeypatch.setenv("HEARTBEAT_S", str(HEARTBEAT_S))

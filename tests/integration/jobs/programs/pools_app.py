@@ -30,6 +30,7 @@ unknown_jobs.WAIT_MS = int(os.environ.get("UNKNOWN_MS", unknown_jobs.WAIT_MS))
 unknown_tasks.HOLD_S = 0.1
 if "SPAWN" in os.environ:
     billiard.set_start_method("spawn", force=True)
+    os.environ["FORKED_BY_MULTIPROCESSING"] = "1"  # Celery sets this itself only from 5.7 on.
 
 
 def wait_for(name):
@@ -40,6 +41,23 @@ def wait_for(name):
 @signals.worker_ready.connect
 def on_ready(**_):
     note("ready")
+
+
+@signals.task_received.connect
+def on_received(request, **_):
+    note("received", request.name)
+
+
+@signals.worker_shutting_down.connect
+def on_stopping(**_):
+    note("stopping")
+    while Path("hold-the-stop").exists():
+        time.sleep(0.05)
+
+
+@app.task
+def find_process():
+    return os.getpid()
 
 
 @app.task

@@ -2,12 +2,10 @@
 
 import logging
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from celery import bootsteps
 from celery.concurrency import solo
-from celery.worker import state
 from kombu.common import ignore_errors
 from kombu.message import Message
 
@@ -15,6 +13,7 @@ from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
 from sybline.celery.application.defaults import CELERY_MULTIPLIER
 from sybline.celery.application.requests import JobRequest
+from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
@@ -73,18 +72,14 @@ def _report_lost_connection(connection: Any) -> None:
     patches.DRAIN_EVENTS.apply(connection, drain_if_connected)
 
 
-class JobConsumer:
+class JobConsumer(StoppingConsumer):
     """A mixin for the class that `worker_consumer` names."""
 
     app: Any
     conninfo: Any
-    connection_errors: tuple[type[Exception], ...]
-    controller: Any
-    pool: Any
     prefetch_multiplier: int
     qos: Any
     task_buckets: dict[str, Any]
-    task_consumer: Any
 
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
         self.link = link_of(options["app"].connection_for_read())
@@ -93,18 +88,10 @@ class JobConsumer:
         self._unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
         self._added_prefetch = 0
-        self._is_stopping = False
         # The loop itself runs the task, or waits for a free greenlet.
         if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
             on_task_request = self.keepalive.active()(on_task_request)
-        self._base.__init__(on_task_request, *values, **options)
-        if patches.SOFT_SHUTDOWN.is_needed:
-            wait = self.controller.wait_for_soft_shutdown
-            patches.SOFT_SHUTDOWN.apply(self.controller, partial(self._wait_for_soft_shutdown, wait))
-
-    @property
-    def _base(self) -> Any:
-        return super()
+        super().__init__(on_task_request, *values, **options)
 
     # --- connections and queues ---
     def connect(self) -> Any:
@@ -193,39 +180,6 @@ class JobConsumer:
     def on_decode_error(self, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))
         self._base.on_decode_error(_Undecodable(message), exc)
-
-    # --- shutdown ---
-    def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], None]:
-        handle = self._base.create_task_handler(*values, **options)
-
-        def handle_unless_stopping(message: Any) -> None:
-            if not self._is_stopping or self.link is None:
-                handle(message)
-                return
-            # The pool is closed. The worker's exit requeues the task too, and costs no attempt, but may be far off.
-            can_spare_attempt = not (message.delivery_info.get("redelivered") or self.link.is_last_attempt(message))
-            if state.active_requests and can_spare_attempt:
-                self.acks.submit(message.reject_log_error, log, self.connection_errors, requeue=True)
-
-        return handle_unless_stopping
-
-    def _wait_for_soft_shutdown(self, wait: Callable[[], None]) -> None:
-        if state.active_requests:
-            self.keepalive.begin()
-        wait()
-
-    def stop(self) -> None:
-        """The pool stops next, and waits for its tasks without the loop."""
-        self._is_stopping = True
-        try:
-            self._base.stop()
-        finally:
-            self.keepalive.begin()
-
-    def shutdown(self) -> None:
-        self.keepalive.close()
-        self.acks.close()
-        self._base.shutdown()
 
 
 class _Undecodable:
