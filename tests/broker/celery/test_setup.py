@@ -16,7 +16,7 @@ from celery import Celery
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
 from sybline.celery.application.installation import JobWorker
-from sybline.celery.application.requests import JobRequest
+from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.links import AmqpLink
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
@@ -135,7 +135,7 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
     task = app.task(sync, shared=False, throws=(Exception,))
     result = task.apply_async([7], headers={"x-last-attempt": True})
     kind = with_mixin(task.Request, JobRequest)
-    kind.job_consumer = Mock(link=AmqpLink())
+    current_consumer.set(Mock(link=AmqpLink()))
     with app.connection() as connection:
         message = connection.default_channel.basic_get("aborted", no_ack=True)
     requeues = []

@@ -94,7 +94,7 @@ app.send_task("typo").get(propagate=False)
 
         await app.run("limited.delay(); limited.delay(); limited.delay(); short.delay()")
         await app.wait(lambda: app.notes("short"), "a task has passed those that wait for their rate limit")
-        assert {each.worker for each in await peek(app, address, "jobs", 2)} == {"one@here"}
+        assert {each.running.worker for each in await peek(app, address, "jobs", 2)} == {"one@here"}
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
@@ -189,7 +189,8 @@ class TestLongForms:
         async with serving_jobs(tmp_path, "pools_app", scheme) as (app, broker, address):
             await start(app, "-c 1")
             await broker.update_queue("small", max_messages=1, overflow="reject", limits_exclude_unacked=False)
-            await app.run("fatal.apply_async(queue='all').get(propagate=False); broken.delay()")
+            broadcast = "fatal.apply_async(queue='all', declare=[app.amqp.queues['all'].exchange])"
+            await app.run(f"{broadcast}.get(propagate=False); broken.delay()")
             assert len(app.notes("fatal")) <= 2  # The pool repeats a task whose start it has not yet read.
             await app.run("app.send_task('typo', queue='small')")  # The queue has no room for its copy.
             for queue in ("jobs-dlq", "small-dlq"):

@@ -11,10 +11,12 @@ from typing import Any, Final
 from celery.concurrency import solo
 from kombu.common import ignore_errors
 
+from sybline.celery.mixins import Extension
+
 EVENT_LINGER_S: Final = 0.05  # The least time between two flushes. Celery also flushes a buffer of 24 events.
 
 
-class EventBatching:
+class EventBatching(Extension):
     """A mixin for a worker's consumer. It flushes at once, but at least EVENT_LINGER_S after the last flush."""
 
     hub: Any
@@ -23,24 +25,20 @@ class EventBatching:
     _may_linger = _is_flush_scheduled = False
     _flushed_s = -math.inf
 
-    @property
-    def _consumer(self) -> Any:
-        return super()
-
     def on_ready(self) -> None:
         self._may_linger = not isinstance(self.pool, solo.TaskPool)  # Its timers wait for the next task to end.
-        self._consumer.on_ready()
+        self._inherited.on_ready()
 
     def on_close(self) -> None:
         """Celery calls this before a reconnect or a shutdown, which end the timer."""
         self._may_linger = False
         if self._is_flush_scheduled:
             ignore_errors(self, self._flush_batch)
-        self._consumer.on_close()
+        self._inherited.on_close()
 
     def on_send_event_buffered(self) -> None:
         if not self._may_linger:
-            self._consumer.on_send_event_buffered()
+            self._inherited.on_send_event_buffered()
         elif not self._is_flush_scheduled:
             self._is_flush_scheduled = True
             self.hub.call_soon(self._flush_or_linger)  # The caller may be a thread of the pool.

@@ -14,7 +14,7 @@ def with_mixin(chosen: type | str, mixin: type) -> Any:
 
 
 class Extension:
-    """The base of a mixin for `extend`."""
+    """The base of a mixin for `extend` or `with_mixin`."""
 
     @property
     def _inherited(self) -> Any:

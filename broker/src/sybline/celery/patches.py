@@ -149,13 +149,6 @@ DEFAULT_NOW: Final = Patch(
 )
 
 # --- workers ---
-STORE_RESULT: Final = Patch(
-    "worker",
-    "celery.backends.base:Backend",
-    "store_result",
-    "No signal is sent between a task's return and its result, where its unique key must be freed.",
-    ("task_id", "result", "state", "request"),
-)
 REJECT_ON_WORKER_LOST: Final = Patch(
     "worker",
     "celery:Task",

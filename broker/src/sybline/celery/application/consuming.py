@@ -12,7 +12,7 @@ from kombu.message import Message
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
 from sybline.celery.application.defaults import CELERY_MULTIPLIER
-from sybline.celery.application.requests import JobRequest
+from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
@@ -97,17 +97,26 @@ class JobConsumer(StoppingConsumer):
     def connect(self) -> Any:
         self._queues_by_tag, self._added_prefetch = {}, 0
         self._unknown_tasks.held.clear()
-        return self._base.connect()
+        return self._inherited.connect()
 
     def ensure_connected(self, conn: Any) -> Any:
-        connection = self._base.ensure_connected(conn)
+        connection = self._inherited.ensure_connected(conn)
         if isinstance(self.link, AmqpLink):
             self.keepalive.watch(connection.connection)
         return connection
 
     def add_task_queue(self, queue: str, *values: Any, **options: Any) -> None:
-        self._base.add_task_queue(queue, *values, **options)
+        self._inherited.add_task_queue(queue, *values, **options)
         _prepare_queue(self, self.app.amqp.queues[queue])
+
+    def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
+        handle = super().create_task_handler(*values, **options)
+
+        def handle_as_current(message: Any) -> object:
+            current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
+            return handle(message)
+
+        return handle_as_current
 
     def job_queue_of(self, message: Any) -> str:
         """Return the queue of a message that has just arrived, or "" if that has no job defaults."""
@@ -121,18 +130,17 @@ class JobConsumer(StoppingConsumer):
     def update_strategies(self) -> None:
         for task in self.app.tasks.values():
             task.Request = with_mixin(task.Request, JobRequest)
-            task.Request.job_consumer = self
-        self._base.update_strategies()
+        self._inherited.update_strategies()
 
     # --- acks ---
     def register_with_event_loop(self, hub: Any) -> None:
         self.acks.register()
-        self._base.register_with_event_loop(hub)
+        self._inherited.register_with_event_loop(hub)
 
     def call_soon(self, p: Any, *values: Any, **options: Any) -> Any:
         if isinstance(getattr(p, "__self__", None), Message):  # Celery has `call_soon_ack` only from 5.7 on.
             return self.acks.submit(p, *values, **options)
-        return self._base.call_soon(p, *values, **options)
+        return self._inherited.call_soon(p, *values, **options)
 
     def call_soon_ack(self, p: Any, *values: Any, **options: Any) -> None:
         self.acks.submit(p, *values, **options)
@@ -151,10 +159,10 @@ class JobConsumer(StoppingConsumer):
     def max_prefetch_count(self) -> int:
         """After a reconnect, Celery would take the pool's current size, and no further task would make it grow."""
         scaler = getattr(self.controller, "autoscaler", None)
-        return int(scaler.max_concurrency * self.prefetch_multiplier if scaler else self._base.max_prefetch_count)
+        return int(scaler.max_concurrency * self.prefetch_multiplier if scaler else self._inherited.max_prefetch_count)
 
     def _schedule_bucket_request(self, bucket: Any) -> None:  # See `patches.RATE_LIMIT`.
-        self._base._schedule_bucket_request(bucket)
+        self._inherited._schedule_bucket_request(bucket)
         self.adjust_prefetch()
 
     def adjust_prefetch(self) -> None:
@@ -171,15 +179,15 @@ class JobConsumer(StoppingConsumer):
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
         if not self._unknown_tasks.postpone(message, error := describe_error(f"NotRegistered: {exc}")):
             self.set_error_text(message, error)
-            self._base.on_unknown_task(body, message, exc)
+            self._inherited.on_unknown_task(body, message, exc)
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))
-        self._base.on_invalid_task(body, message, exc)
+        self._inherited.on_invalid_task(body, message, exc)
 
     def on_decode_error(self, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))
-        self._base.on_decode_error(_Undecodable(message), exc)
+        self._inherited.on_decode_error(_Undecodable(message), exc)
 
 
 class _Undecodable:

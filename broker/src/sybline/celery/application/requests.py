@@ -3,6 +3,7 @@
 import traceback
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from typing import Any, Final
 
 from billiard.einfo import ExceptionWithTraceback
@@ -15,16 +16,18 @@ from sybline.celery import patches
 from sybline.celery.application import result_keys
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.mixins import Extension
 from sybline.util.error_texts import describe_error
 
 _LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
 _NEVER_EXPECTED: Final = (*_LOST, TimeLimitExceeded, MemoryError, MaybeEncodingError, Reject)  # Whatever `throws` has.
+# The `JobConsumer` that has received the message. Tests may run several workers in one process.
+current_consumer: Final[ContextVar[Any]] = ContextVar("current_consumer")
 
 
-class JobRequest:
+class JobRequest(Extension):
     """A mixin for a task's `Request` class, which rejects the message where Celery would ack a failure."""
 
-    job_consumer: Any  # The worker's `JobConsumer`.
     _error_text = ""  # Set while Celery handles a failure.
     _is_ack_due = False
     id: str
@@ -38,32 +41,29 @@ class JobRequest:
         super().__init__(*values, **options)
         if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
             self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
-        self._job_queue = self.job_consumer.job_queue_of(self.message)
+        self._job_consumer = current_consumer.get()
+        self._job_queue = self._job_consumer.job_queue_of(self.message)
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
 
-    @property
-    def _base(self) -> Any:
-        return super()
-
     def revoked(self) -> Any:
-        link = self.job_consumer.link
-        if self.expires and link is not None and link.is_redriven(self.message) and self._base.maybe_expire():
+        link = self._job_consumer.link
+        if self.expires and link is not None and link.is_redriven(self.message) and self._inherited.maybe_expire():
             with self._holding_ack(f"TaskRevokedError: the redriven task expired at {self.expires.isoformat()}"):
-                return self._base.revoked()
-        return self._base.revoked()
+                return self._inherited.revoked()
+        return self._inherited.revoked()
 
     def on_timeout(self, soft: bool, timeout: float) -> Any:
         if soft or deletes_failures(self.task, "acks_on_timeout"):
-            return self._base.on_timeout(soft, timeout)
+            return self._inherited.on_timeout(soft, timeout)
         with self._holding_ack(describe_error(TimeLimitExceeded(timeout))):
-            return self._base.on_timeout(soft, timeout)
+            return self._inherited.on_timeout(soft, timeout)
 
     def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
         if isinstance(error, (Ignore, Retry, Terminated, *self.task.throws)) and not isinstance(error, _NEVER_EXPECTED):
-            return self._base.on_failure(exc_info, *values, **options)
+            return self._inherited.on_failure(exc_info, *values, **options)
         setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
         with self._holding_ack(_describe_failure(error, exc_info.tb)):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
@@ -71,15 +71,15 @@ class JobRequest:
             if isinstance(error, _LOST):
                 has_failed = self._on_process_lost(exc_info, *values, **options)
             else:
-                self._base.on_failure(exc_info, *values, **options)
+                self._inherited.on_failure(exc_info, *values, **options)
                 has_failed = True
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
-                self._base.acknowledge()
+                self._inherited.acknowledge()
         return None
 
     def _on_process_lost(self, *values: Any, **options: Any) -> bool:
         """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""
-        link, failed = self.job_consumer.link, set[str]()
+        link, failed = self._job_consumer.link, set[str]()
 
         def on_task_failure(task_id: str, **_: Any) -> None:
             failed.add(task_id)
@@ -91,7 +91,7 @@ class JobRequest:
                 stack.enter_context(patches.REJECT_ON_WORKER_LOST.applied(self.task, False))
             signals.task_failure.connect(on_task_failure, weak=False)
             stack.callback(signals.task_failure.disconnect, on_task_failure)
-            self._base.on_failure(*values, **options)
+            self._inherited.on_failure(*values, **options)
         return self.id in failed
 
     @contextmanager
@@ -109,12 +109,12 @@ class JobRequest:
         if self._error_text:
             self._is_ack_due = True
         else:
-            self._base.acknowledge()
+            self._inherited.acknowledge()
 
     def reject(self, requeue: bool = False) -> None:
         if self._error_text and not self.acknowledged:
-            self.job_consumer.acks.submit(self.job_consumer.set_error_text, self.message, self._error_text)
-        self._base.reject(requeue=requeue)
+            self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, self._error_text)
+        self._inherited.reject(requeue=requeue)
 
 
 def _describe_failure(error: BaseException, frames: Any) -> str:

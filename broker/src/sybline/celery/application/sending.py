@@ -18,6 +18,7 @@ from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_KEY_HEADER
 from sybline.celery.application.batches import find_batch, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.result_keys import KeyFreeing
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
 from sybline.celery.links import AmqpLink, link_of
@@ -82,7 +83,7 @@ def _has_quorum_queues(app: Any) -> bool:
     return "quorum" in (*types, app.conf.get("task_create_missing_queue_type"))
 
 
-class _Backend(Extension):
+class _Backend(KeyFreeing):
     """Ends the wait for confirms before a result is read. A task that is not stored would never get one."""
 
     def get_task_meta(self, *values: Any, **options: Any) -> Any:

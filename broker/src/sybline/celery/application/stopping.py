@@ -15,13 +15,14 @@ from kombu.common import ignore_errors
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
 from sybline.celery.links import BrokerLink
+from sybline.celery.mixins import Extension
 
 _START_WAIT_S: Final = 5.0
 _REQUEUE_AFTER_S: Final = 5.0  # An earlier exit requeues the tasks too, and costs them no attempt.
 log = logging.getLogger(__name__)
 
 
-class StoppingConsumer:
+class StoppingConsumer(Extension):
     """The part of `JobConsumer` that handles a shutdown."""
 
     acks: AckQueue
@@ -37,14 +38,10 @@ class StoppingConsumer:
         self._is_stopping = False
         self._late_messages: list[Any] = []  # The prefetch bounds them.
         self._requeue_timer = threading.Timer(_REQUEUE_AFTER_S, self._requeue_late_messages)
-        self._base.__init__(*values, **options)
+        self._inherited.__init__(*values, **options)
         if patches.SOFT_SHUTDOWN.is_needed:
             wait = self.controller.wait_for_soft_shutdown
             patches.SOFT_SHUTDOWN.apply(self.controller, partial(self._wait_for_soft_shutdown, wait))
-
-    @property
-    def _base(self) -> Any:
-        return super()
 
     def _wait_for_soft_shutdown(self, wait: Callable[[], None]) -> None:
         if state.active_requests:
@@ -52,12 +49,12 @@ class StoppingConsumer:
         wait()
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
-        handle = self._base.create_task_handler(*values, **options)
+        handle = self._inherited.create_task_handler(*values, **options)
         return lambda message: self._late_messages.append(message) if self._is_stopping else handle(message)
 
     def start(self) -> None:
         try:
-            self._base.start()
+            self._inherited.start()
         except WorkerShutdown:
             self._is_stopping = True
             can_run_loop = self.task_consumer and self.hub and self.hub.readers  # Older releases have reset it.
@@ -77,7 +74,7 @@ class StoppingConsumer:
         """The pool stops next, and waits for its tasks without the loop."""
         self._is_stopping = True
         try:
-            self._base.stop()
+            self._inherited.stop()
         finally:
             self.keepalive.begin()
         if self._late_messages and self._requeue_timer.ident is None:
@@ -92,4 +89,4 @@ class StoppingConsumer:
         self._requeue_timer.cancel()
         self.keepalive.close()
         self.acks.close()
-        self._base.shutdown()
+        self._inherited.shutdown()
