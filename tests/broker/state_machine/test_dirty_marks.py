@@ -57,6 +57,7 @@ class CheckedScript(Script):
                 queue.options,
             )
             for key, queue in machine._state.queues.items()
+            if queue.coverage is None  # A job history has no consumers.
         }
 
     def change(self, change, *, is_consistent=True):
