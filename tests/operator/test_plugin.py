@@ -20,6 +20,7 @@ from sybline_operator.resource.pod_rules import BROKER
 from tests.support.certificates import Authority, write_material
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.ports import free_port
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -34,11 +35,15 @@ if [ "$2" = secret ] && grep -q denied "$here/secret.json"; then exit 1; fi
 case "$*" in "get deployment "*) [ -e "$here/polled" ] || exec touch "$here/polled"; exec printf 1 ;; esac
 case $1 in
   exec)
+    for pod in "$2" "$3"; do
+      [ ! -e "$here/hanging-$pod" ] || exec sleep 600
+      [ ! -e "$here/lost-$pod" ] || { echo 'error: Post "https://'$pod'/exec?command=%0Acd&input=1": EOF' >&2; exit 1; }
+    done
     input=/dev/null; while [ "$1" != -- ]; do [ "$1" != -i ] || input=; shift; done; shift
     case "$*" in
       *python3*) echo a_metric 1 ;;
       bash*) echo $$ >"$here/relay"
-        exec bash -c "$(printf %s "$3" | sed "s|/etc/sybline|$POD_FILES|; s|/2221|/$POD_PORT|")" ;;
+        exec bash -c "$(printf %s "$3" | sed "s|/etc/sybline|$POD_FILES|; s|/2221|/$POD_PORT|; $POD_VIEW")" ;;
       *) if [ "$input" ]; then "$@" <"$input"; else cat | "$@"; fi ;;  # With -i, kubectl reads all of its input.
     esac ;;
   get) case "$*" in *part-of*) false ;; *) cat "$here/${2%%.*}.json" 2>/dev/null ;; esac || echo '{"items": []}' ;;
@@ -179,6 +184,50 @@ def test_definitions_run_in_the_pod_if_this_machine_lacks_their_packages(run: Ru
     ]
     done = subprocess.run(command, input="text", capture_output=True, text=True, timeout=HANG_S, check=True)
     assert (done.stdout, "sybline[broker]" in done.stderr) == ("definitions apply -\ntext", True)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "queues list --password-file /etc/sybline/admin/password",
+        "definitions import /etc/sybline/config/sybline.yaml",
+        "backup --to /etc/sybline/new/backups",
+        "queues list --server 127.0.0.1:{port}",
+        "move http://a@127.0.0.1:{port} http://b@127.0.0.1:{port}",
+    ],
+)
+def test_a_command_runs_in_the_pod_that_alone_has_its_file_or_server(
+    run: Run, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    line = line.format(port=(port := free_port()))
+    monkeypatch.setenv("POD_VIEW", f"s|/{port}|/{os.environ['POD_PORT']}|")
+    done = run(f"orders {line}")
+    assert (done.returncode, done.stdout, "runs in the pod" in done.stderr) == (0, f"{line}\n", True)
+
+
+def test_a_file_that_is_nowhere_is_reported_by_the_local_command(run: Run) -> None:
+    done = run("orders definitions apply typo.yaml")
+    assert (done.stdout, "typo.yaml" in done.stderr, "in the pod" in done.stderr) == ("", True, False)
+
+
+@pytest.mark.parametrize(("fault", "line"), [("hanging", "members list"), ("lost", "version")])
+def test_the_next_member_is_tried_if_one_does_not_respond(run: Run, tmp_path: Path, fault: str, line: str) -> None:
+    (tmp_path / f"{fault}-orders-1").touch()
+    done = run(f"orders {line}")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_the_errors_of_all_members_are_one_line_without_the_script(run: Run, tmp_path: Path) -> None:
+    for name in ("orders-0", "orders-1"):
+        (tmp_path / f"lost-{name}").touch()
+    errors = (f'{name}: error: Post "https://{name}/exec": EOF' for name in ("orders-1", "orders-0"))
+    assert run("orders queues list").stderr == f"kubectl sybline: {'; '.join(errors)}\n"
+
+
+def test_a_command_that_fails_in_a_pod_is_not_repeated(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("STATUS", "1")
+    done = run("orders publish q --ca /etc/sybline/tls/ca.crt", "body")
+    assert (done.returncode, done.stdout) == (1, "publish q --ca /etc/sybline/tls/ca.crt\nbody")
 
 
 def test_commands_spare_the_leader_unless_no_other_member_is_ready(run: Run, tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """Calls `kubectl` for one SyblineCluster, and runs `sybline` in its pods."""
 
 import json
+import re
 import secrets
 import shutil
 import signal
@@ -18,7 +19,7 @@ from sybline_operator.names import GROUP, KIND, PLURAL, Names
 CALL_S: Final = 60.0
 BROKER: Final = "broker"  # `resource.pod_rules` has this name too, but needs the packages of the operator.
 _STOP_S: Final = 30.0  # for an interrupted command to end
-_STANDARD_INPUT: Final = ("-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
+STANDARD_INPUT: Final = ("-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
 # `kubectl exec` passes no signal on, so without a terminal the command would run on.
 _SIGNAL: Final = 'for p in /proc/[0-9]*; do if grep -qsa "$1" $p/environ; then kill -s "$2" ${p#/proc/}; fi; done'
 
@@ -36,9 +37,9 @@ class PluginError(Exception):
 
 
 def describe_failure(verb: str, status: int, stderr: str) -> str:
-    """Return the last line of kubectl's error."""
+    """Return the last line of kubectl's error, without the encoded command in its URL."""
     lines = [line for line in stderr.splitlines() if line and not line.startswith("command terminated")]
-    return lines[-1] if lines else f"`kubectl {verb}` exited with {status}"
+    return re.sub(r'\?command=[^\s"]*', "", lines[-1]) if lines else f"`kubectl {verb}` exited with {status}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,14 +84,14 @@ class Kubectl:
     def list_all(self, kind: str, *arguments: str) -> Sequence[Json]:
         return list(self.get(kind, *arguments)["items"])
 
-    def attach(self, pod: str, container: str, words: Sequence[str]) -> int:
+    def attach(self, pod: str, container: str, words: Sequence[str], *, reads_input: bool = False) -> int:
         """Run a command in a pod with this process's output and terminal, and return its exit status."""
         where = (pod, f"--container={container}", "--")
         if sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty():
             return subprocess.call(self.command("exec", "-it", *where, *words))  # noqa: S603 - as above
         mark = f"KUBECTL_SYBLINE={secrets.token_hex(8)}"
         # With -i, kubectl drains standard input, which may be that of the caller's loop.
-        reads_input = any(word.rpartition("=")[2] in _STANDARD_INPUT for word in words)
+        reads_input |= any(word.rpartition("=")[2] in STANDARD_INPUT for word in words)
         command = self.command("exec", *["-i"] * reads_input, *where, "env", mark, *words)
         # In a session of its own, kubectl outlives Ctrl-C, and prints what the command writes until it has ended.
         with subprocess.Popen(command, start_new_session=True) as process:  # noqa: S603 - as above
@@ -136,8 +137,8 @@ class Cluster:
         """Return the flag that selects the members' pods and the cluster's other objects."""
         return "--selector=" + ",".join(f"{key}={value}" for key, value in self.names.selector.items())
 
-    def choose_member(self) -> str:
-        """Return a ready member's pod, or else a running one, or raise PluginError. The leader comes last."""
+    def list_members(self) -> list[str]:
+        """Return the pods of the running members, or raise PluginError. Ready followers come first, then the leader."""
         states = [
             (not is_ready(pod), pod["metadata"]["name"] == self.status.get("leader"), pod["metadata"]["name"])
             for pod in self.kubectl.list_all("pods", self.selector)
@@ -146,7 +147,7 @@ class Cluster:
         ]
         if not states:
             raise PluginError(f"no member of {self.names.cluster} runs: {self.status.get('phase', 'it has no status')}")
-        return str(min(states)[-1])
+        return [name for *_, name in sorted(states)]
 
     def run_in(self, pod: str, *command: str) -> str:
         """Return the output of a command in a member's container, or raise PluginError."""

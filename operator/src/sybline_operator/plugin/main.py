@@ -8,14 +8,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from sybline.cli.main import main as run_command_line
 from sybline.util.text import escape_controls
 from sybline_operator.plugin.kubectl import BROKER, IN_TURN, Cluster, Kubectl, PluginError
+from sybline_operator.plugin.members import choose_member
 from sybline_operator.plugin.overview import build_document, describe_cluster
+from sybline_operator.plugin.placement import find_pod
 from sybline_operator.plugin.report import write_report
 from sybline_operator.plugin.tunnel import Tunnel
 
@@ -28,7 +29,8 @@ commands:
   report [--file FILE]     write an archive for a bug report, without secrets and message bodies
   backup list|verify|delete|prune|pin|unpin
                            run with the store's credentials, also while the cluster is down
-  any other                run that `sybline` command on this machine, as the administrator
+  any other                run that `sybline` command as the administrator: on this machine, or in a
+                           member's pod if it names a file or a server that only the pod finds
 
 examples:
   kubectl sybline orders queues list
@@ -40,6 +42,8 @@ _KUBECTL_FLAGS: Final = ("-n", "--namespace", "--context", "--kubeconfig", "--cl
 _STORE_COMMANDS: Final = ("list", "verify", "delete", "prune", "pin", "unpin")
 # These are about a member's own program and files.
 _POD_COMMANDS: Final = ("version", "--version", "config", "healthcheck", "log", "recover", "reset-admin")
+# In a pod these take no turn, because they may run for hours, or wait for another command.
+_LASTING_COMMANDS: Final = ("backup", "bench", "consume", "move", "publish", "request", "top")
 _CONSOLE_PORT: Final = 8080
 _CONSOLE_START_S: Final = 180
 _POLL_S: Final = 1.0
@@ -113,16 +117,23 @@ def _run(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int
 
 
 def _run_sybline(cluster: Cluster, tunnel: Tunnel, command: str, rest: list[str]) -> int:
-    lacks_packages = command == "definitions" and find_spec("pysyncobj") is None  # Only sybline[broker] has it.
-    if lacks_packages:
-        print("kubectl sybline: without sybline[broker], this runs in a pod and reads its files", file=sys.stderr)
-    if lacks_packages or command in _POD_COMMANDS:
-        return cluster.kubectl.attach(cluster.choose_member(), BROKER, [*IN_TURN, "sybline", command, *rest])
+    if command in _POD_COMMANDS:
+        return _run_in_pod(cluster, choose_member(cluster), command, rest)
     if command in ("login", "logout"):  # They would act on another cluster's saved login.
         raise PluginError(f"the plugin needs no login; for one on this machine, run `sybline {command}`")
+    if found := find_pod(cluster, [command, *rest]):
+        pod, reason = found
+        print(f"kubectl sybline: {escape_controls(reason)}, so the command runs in the pod {pod}", file=sys.stderr)
+        return _run_in_pod(cluster, pod, command, rest)
     if (status := run_command_line([command, *rest], reach_member=tunnel.open)) and tunnel.failure:
         print(f"kubectl sybline: {escape_controls(tunnel.failure)}", file=sys.stderr)
     return status
+
+
+def _run_in_pod(cluster: Cluster, pod: str, command: str, rest: list[str]) -> int:
+    """Run a command once. After a failure it may have had its effect, so no other member is tried."""
+    words = [*(() if command in _LASTING_COMMANDS else IN_TURN), "sybline", command, *rest]
+    return cluster.kubectl.attach(pod, BROKER, words, reads_input=command in ("publish", "request"))
 
 
 def _wait_for_deployment(kubectl: Kubectl, name: str) -> None:

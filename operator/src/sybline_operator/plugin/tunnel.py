@@ -3,7 +3,6 @@
 import base64
 import os
 import socket
-import subprocess
 import threading
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +14,8 @@ from sybline.client.access import Certificates
 from sybline.tls.files import TlsFileError
 from sybline.util.text import trim
 from sybline_operator.names import CLIENT_PORT
-from sybline_operator.plugin.kubectl import BROKER, CALL_S, Cluster, PluginError, describe_failure
+from sybline_operator.plugin.kubectl import CALL_S, Cluster, PluginError
+from sybline_operator.plugin.members import Script, start_script
 
 # It prints one line with the login, and waits for an empty one. Then it joins its input and output to the member's
 # port, until either side closes. It is not Python, because its memory counts against the member's limit.
@@ -33,51 +33,16 @@ wait -n
 kill $(jobs -p) 2>/dev/null
 wait
 """
-_LOGIN_BYTES_MAX: Final = 2 * 1024 * 1024  # A Secret has 1 MiB at most.
 _CHUNK_BYTES: Final = 256 * 1024
 
 
-class _Relay:
-    """One `kubectl exec`, which carries one connection."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        command = ("exec", "-i", cluster.choose_member(), f"--container={BROKER}", "--", "bash", "-c", _RELAY)
-        self._socket, theirs = socket.socketpair()
-        with theirs:  # In a session of its own, kubectl outlives Ctrl-C, so that the command can still log out.
-            self._process = subprocess.Popen(  # noqa: S603 - the user's own kubectl
-                cluster.kubectl.command(*command),
-                stdin=theirs.fileno(),
-                stdout=theirs.fileno(),
-                stderr=subprocess.PIPE,
-                start_new_session=True,
-            )
-
-    def read_login(self) -> dict[str, bytes]:
-        """Return the member's files by name, or raise PluginError."""
-        self._socket.settimeout(CALL_S)
-        try:
-            with self._socket.makefile("rb") as output:
-                line = output.readline(_LOGIN_BYTES_MAX)
-            if not line.endswith(b"\n"):
-                error = self._process.communicate(timeout=CALL_S)[1].decode(errors="replace")
-                raise PluginError(describe_failure("exec", self._process.returncode, error))
-        except (TimeoutError, subprocess.TimeoutExpired) as error:
-            raise PluginError(f"`kubectl exec` has not reached the member within {CALL_S:g} s") from error
-        self._socket.settimeout(None)
-        return {name.decode(): base64.b64decode(data) for name, data in (each.split(b":") for each in line.split())}
-
-    def carry(self, client: socket.socket) -> None:
-        """Copy in both directions until the connection ends."""
-        with suppress(OSError):  # The client sees that its connection has closed.
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._socket.sendall(b"\n")
-            threading.Thread(target=_copy, args=(self._socket, client), daemon=True).start()
-            _copy(client, self._socket)
-
-    def close(self) -> None:
-        self._process.kill()
-        self._process.wait()
-        self._socket.close()
+def _carry(relay: Script, client: socket.socket) -> None:
+    """Copy in both directions until the connection ends."""
+    with suppress(OSError):  # The client sees that its connection has closed.
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        relay.socket.sendall(b"\n")
+        threading.Thread(target=_copy, args=(relay.socket, client), daemon=True).start()
+        _copy(client, relay.socket)
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:
@@ -95,8 +60,8 @@ class Tunnel:
         self.failure = ""  # Why the last connection reached no member.
         self._cluster = cluster
         self._member: LocalMember | None = None
-        self._relays: set[_Relay] = set()
-        self._unused: list[_Relay] = []  # The first connection takes the relay that has read the login.
+        self._relays: set[Script] = set()
+        self._unused: list[Script] = []  # The first connection takes the relay that has read the login.
 
     def __enter__(self) -> "Tunnel":
         return self
@@ -108,8 +73,9 @@ class Tunnel:
     def open(self) -> LocalMember:
         """Return the port's address and the administrator's login, or raise PluginError."""
         if self._member is None:
-            relay, files = self._start_relay()
-            self._unused.append(relay)
+            self._unused.append(relay := self._start_relay())
+            pairs = (each.split(b":") for each in relay.first_line.split())
+            files = {name.decode(): base64.b64decode(data) for name, data in pairs}
             # The variables are meant for other clusters, and would override this one's login or virtual host.
             for name in [each for each in os.environ if each.startswith("SYB_")]:
                 del os.environ[name]
@@ -117,17 +83,9 @@ class Tunnel:
             self._member = LocalMember(self._listen(), user, password, _build_certificates(files), connect_s=CALL_S)
         return self._member
 
-    def _start_relay(self) -> tuple[_Relay, dict[str, bytes]]:
-        self._relays.add(relay := _Relay(self._cluster))
-        try:
-            return relay, relay.read_login()
-        except PluginError:
-            self._end_relay(relay)
-            raise
-
-    def _end_relay(self, relay: _Relay) -> None:
-        relay.close()
-        self._relays.discard(relay)
+    def _start_relay(self) -> Script:
+        self._relays.add(relay := start_script(self._cluster, _RELAY, self._cluster.list_members()))
+        return relay
 
     def _listen(self) -> str:
         server = ThreadingTCPServer(("127.0.0.1", 0), lambda client, *_: self._serve(client))  # type: ignore[arg-type]  # any callable can be the handler
@@ -142,13 +100,14 @@ class Tunnel:
             self.failure = str(error)
             return
         self.failure = ""
-        relay.carry(client)
-        self._end_relay(relay)
+        _carry(relay, client)
+        relay.close()
+        self._relays.discard(relay)
 
-    def _take_relay(self) -> _Relay:
+    def _take_relay(self) -> Script:
         with suppress(IndexError):
             return self._unused.pop()
-        return self._start_relay()[0]
+        return self._start_relay()
 
 
 def _build_certificates(files: dict[str, bytes]) -> Certificates | None:
