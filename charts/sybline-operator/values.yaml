@@ -24,7 +24,7 @@ podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []        # a lost node is tolerated for 30 s, unless an entry here has the same key
-affinity: {}           # by default, several replicas run on different nodes if possible
+affinity: {}           # without a podAntiAffinity here, several replicas run on different nodes if possible
 priorityClassName: ""
 serviceAccount:
   annotations: {}

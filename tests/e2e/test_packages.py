@@ -213,3 +213,29 @@ def test_chart_labels_are_not_duplicated(chart: str, value: str) -> None:
     text = run([*HELM_TEMPLATE, "x", str(ROOT / "charts" / chart), "--set", sets])
     assert "platform" not in text, "the chart's own labels win"
     list(yaml.load_all(text, _Unique))
+
+
+def render_spec(chart: str, file: str, values: str) -> Json:
+    command = [
+        *HELM_TEMPLATE,
+        str(generate.CHARTS / chart),
+        f"--show-only=templates/{file}.yaml",
+        f"--set-string={values}",
+    ]
+    return next(yaml.safe_load_all(run(command)))["spec"]
+
+
+@pytest.mark.parametrize(("limits", "requests"), [("0.2 200M", "0.2 200M"), ("1 1Gi", "250m 256Mi")])
+def test_the_cluster_chart_requests_no_more_than_a_limit(limits: str, requests: str) -> None:
+    values = "spec.resources.limits.cpu={},spec.resources.limits.memory={}".format(*limits.split())
+    assert [*render_spec("sybline-cluster", "cluster", values)["resources"]["requests"].values()] == requests.split()
+
+
+@pytest.mark.parametrize(("part", "memory"), [("requests", "1Gi"), ("limits", "100Mi")])
+def test_the_operator_chart_fits_its_defaults_to_the_given_values(part: str, memory: str) -> None:
+    values = f"resources.{part}.memory={memory},resources.limits.cpu=20m,affinity.nodeAffinity.a=b"
+    pod = render_spec("sybline-operator", "deployment", values)["template"]
+    assert pod["spec"]["containers"][0]["resources"] == {
+        each: {"cpu": "20m", "memory": memory} for each in ("requests", "limits")
+    }
+    assert pod["spec"]["affinity"].keys() == {"nodeAffinity", "podAntiAffinity"}

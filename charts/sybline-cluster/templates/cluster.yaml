@@ -8,4 +8,5 @@ metadata:
   {{- with .Values.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
+{{- include "cluster.fitResources" (.Values.spec).resources }}
 spec: {{- toYaml .Values.spec | nindent 2 }}

@@ -130,3 +130,24 @@ annotations:
   resourceNames: [{{ .Release.Name }}]
   verbs: [get, update]
 {{- end }}
+
+{{/* A quantity such as 250m or 1Gi, as a number. */}}
+{{- define "operator.amount" -}}
+{{- $unit := regexFind "[a-zA-Z]*$" (toString .) }}
+{{- $factors := dict "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- mulf (trimSuffix $unit (toString .)) (get $factors $unit | default 1) }}
+{{- end }}
+
+{{/* Helm merges the defaults of values.yaml into the resources. Where a request then exceeds its limit, the default yields. */}}
+{{- define "operator.fitResources" -}}
+{{- $resources := . | default dict }}
+{{- range $name, $default := dict "cpu" "50m" "memory" "128Mi" }}
+{{- $request := get ($resources.requests | default dict) $name }}
+{{- $limit := get ($resources.limits | default dict) $name }}
+{{- if and $request $limit (gt (include "operator.amount" $request | float64) (include "operator.amount" $limit | float64)) }}
+{{- if eq (toString $request) $default }}{{ $_ := set $resources.requests $name $limit }}
+{{- else if eq (toString $limit) "512Mi" }}{{ $_ := set $resources.limits $name $request }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

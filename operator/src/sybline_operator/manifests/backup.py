@@ -14,6 +14,7 @@ from sybline_operator.manifests.common import (
     digest,
     metadata,
     pod_metadata,
+    with_default_resources,
 )
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
@@ -266,14 +267,13 @@ def _s3_container_settings(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
 
 
 def _resources(wanted: Wanted) -> Json:
-    """Return a Job's configured resources, or else default requests with the members' limits, to satisfy quotas."""
+    """Return a Job's resources. Their defaults include the members' limits, to satisfy quotas."""
     spec = wanted.spec
-    if own := spec.job_template.resources or (spec.backup and spec.backup.resources):
-        return own
+    own = spec.job_template.resources or (spec.backup.resources if spec.backup else {})
     most = spec.resources.get("limits") or {}
     requests = {**(spec.resources.get("requests") or {}), **_DEFAULT_REQUESTS}
     fitting = {name: amount for name, amount in requests.items() if not is_greater(amount, most.get(name, amount))}
-    return {**wanted.default_resources(fitting), **({"limits": most} if most else {})}
+    return with_default_resources(own, {**wanted.default_resources(fitting), "limits": most})
 
 
 def _pod_metadata(wanted: Wanted, component: str) -> Json:

@@ -61,6 +61,21 @@ class Wanted:
         return self.spec.image or self.default_image
 
 
+def with_default_resources(given: Json, defaults: Json) -> Json:
+    """Return a container's resources, with the defaults of each resource that has neither a request nor a limit.
+
+    Kubernetes takes a limit alone for the request too, so a default never exceeds it. `requests: {}` asks for none.
+    """
+    parts = {part: given.get(part) or {} for part in ("requests", "limits")}
+    if given.get("requests") == {} or not all(isinstance(each, dict) for each in parts.values()):
+        return given  # Kubernetes reports a malformed part.
+    named, merged = {*parts["requests"], *parts["limits"]}, dict(given)
+    for part, amounts in defaults.items():
+        if added := {name: amount for name, amount in amounts.items() if name not in named}:
+            merged[part] = parts[part] | added
+    return merged
+
+
 def container_limits_of(ranges: Iterable[Json]) -> tuple[Json, ...]:
     """Return the items of LimitRanges that apply to containers."""
     return tuple(item for each in ranges for item in each["spec"].get("limits") or () if item["type"] == "Container")

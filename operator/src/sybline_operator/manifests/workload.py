@@ -13,7 +13,13 @@ from typing import Final
 from sybline.config.keys import environment_variable_of
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
-from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata
+from sybline_operator.manifests.common import (
+    DEFAULT_CONTAINER_ANNOTATION,
+    Wanted,
+    digest,
+    metadata,
+    with_default_resources,
+)
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
     CONFIG_DIRECTORY,
@@ -50,7 +56,7 @@ DEFINITIONS_DIRECTORY: Final = "/etc/sybline/definitions"
 USER_ID: Final = 10_001
 # Shutdown time on top of the drain period: in-flight calls finish within 22 s, and the log is synced within 10 s.
 STOP_S: Final = 37
-# For members whose spec names no resources. Without requests, they would be killed first when a node is short of
+# For resources that the spec omits. Without requests, members would be killed first when a node is short of
 # memory, and would get CPU last, which causes elections. An idle member uses about 85 MiB (docs/sizing.md).
 DEFAULT_REQUESTS: Final = {"cpu": "100m", "memory": "128Mi"}
 # The startup probe's script waits until the member is ready. An HTTP probe would fail until then, and record Warnings
@@ -182,7 +188,9 @@ def pod_template(wanted: Wanted) -> Json:
     del body["metadata"]["labels"][INSTANCE_LABEL]
     body["metadata"]["annotations"].setdefault(DEFAULT_CONTAINER_ANNOTATION, BROKER)
     broker = body["spec"]["containers"][0]
-    broker.setdefault("resources", wanted.default_resources(DEFAULT_REQUESTS))
+    broker["resources"] = with_default_resources(wanted.spec.resources, wanted.default_resources(DEFAULT_REQUESTS))
+    if wanted.spec.scheduling.topology_spread_constraints is None:
+        body["spec"]["affinity"] = _anti_affinity(wanted) | wanted.spec.scheduling.affinity
     broker["ports"].append({"name": "rest", "containerPort": rest_port(wanted.spec), "protocol": "TCP"})
     broker["startupProbe"] = _startup_probe(wanted)
     broker["terminationMessagePolicy"] = "FallbackToLogsOnError"  # The status quotes why a member exits.

@@ -12,7 +12,9 @@ from sybline_operator.resource.shapes import Container, EnvVar, Volume
 class Scheduling(SchemaModel):
     """Where pods may run. The fields are those of Kubernetes."""
 
-    affinity: Json = field("Node and pod affinity.", {})
+    affinity: Json = field(
+        "Node and pod affinity. Only podAntiAffinity replaces the preference for separate nodes.", {}
+    )
     topology_spread_constraints: list[Json] | None = field(
         "By default, members are spread over zones and nodes where possible. An empty list disables this, and also "
         "the Degraded condition for members that share a node.",
