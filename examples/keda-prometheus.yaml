@@ -6,7 +6,7 @@ metadata:
   name: worker
 spec:
   scaleTargetRef: {name: worker}
-  minReplicaCount: 0
+  minReplicaCount: 1   # With 0, periodic tasks need the scheduler of keda.yaml.
   maxReplicaCount: 20
   triggers:
     - type: prometheus

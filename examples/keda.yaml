@@ -16,3 +16,21 @@ spec:
         scalerAddress: sybline-operator-scaler.sybline-system.svc:9090
         queue: orders
         target: "10"       # messages per replica
+---
+# Only for Celery's periodic tasks. At zero workers nobody else would send them, so this Deployment is not scaled.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: scheduler
+spec:
+  selector:
+    matchLabels: {app: scheduler}
+  template:
+    metadata:
+      labels: {app: scheduler}
+    spec:
+      containers:
+        - name: beat
+          image: registry.example/worker:1   # with the image and the environment of your workers
+          command: [celery, --app=tasks, beat]
+          envFrom: [{secretRef: {name: worker}}]

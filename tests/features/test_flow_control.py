@@ -144,7 +144,7 @@ async def test_conflicting_rate_limits_are_reported_with_their_periods(broker: B
     for rate, is_equally_fast in (("60/m", True), ("1/m", False)):
         with pytest.raises(BrokerError, match=f"1/s.*you asked for .?{rate}") as raised:
             await broker.create_queue("q", rate_limit=rate)
-        assert ("backlog for autoscaling" in str(raised.value)) == is_equally_fast
+        assert ("the rates are equal" in str(raised.value)) == is_equally_fast
 
 
 async def test_the_strictest_limits_of_the_queue_and_its_policies_apply(amqp) -> None:

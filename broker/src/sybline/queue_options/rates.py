@@ -32,8 +32,8 @@ class Rate(NamedTuple):
 
     @property
     def scaling_backlog(self) -> float:
-        """The most ready messages that autoscaling counts: those of one period, or of a minute if that is shorter."""
-        return min(self.limit, self.limit * _SCALING_MS / self.period_ms)
+        """The most ready messages that autoscaling counts: what the rate allows in a minute."""
+        return self.limit * _SCALING_MS / self.period_ms
 
     def __str__(self) -> str:
         return f"{self.limit}/{re.sub('^1(?=[a-z])', '', write_duration(self.period_ms))}"

@@ -58,7 +58,7 @@ from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
 _CHANGE_ATTEMPTS_MAX: Final = 20  # Each attempt that fails has lost to a change that succeeded.
-_PERIOD_HINT: Final = "the rates are equal, but the period also limits the backlog for autoscaling"
+_PERIOD_HINT: Final = "the rates are equal, but the period must be the same too"
 Propose: TypeAlias = Callable[[AnyCommand], Awaitable[AnyReply]]
 
 

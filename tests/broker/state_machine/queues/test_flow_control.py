@@ -115,7 +115,7 @@ def test_flow_control_options_require_state_version_6() -> None:
         ("", {"paused": True}, "paused", 0),
         ("", {"max_unacked": 3}, "max_unacked", 3),
         ("", {"max_unacked": 6}, "", 6),
-        ("", {"rate_limit": 3}, "rate_limit", 3 + 3),
+        ("", {"rate_limit": 3}, "rate_limit", 10),
         ("", {"rate_limit": 120, "rate_period_ms": 3_600_000}, "rate_limit", 2 + 2),
         ("", {"rate_limit": 100}, "", 10),
     ],
@@ -129,6 +129,16 @@ def test_metrics_show_which_limit_blocks_delivery_and_the_backlog_counts_only_de
     assert f'sybline_queue_backlog{{queue="q"}} {backlog}' in page
     held = [line for line in page if line.startswith("sybline_queue_held") and line.endswith(" 1")]
     assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)
+
+
+@pytest.mark.parametrize("prefix", ["", "group_"])
+@pytest.mark.parametrize(("limit", "period_ms"), [(1, 10_000), (6, 60_000), (360, 3_600_000)])
+def test_autoscaling_counts_a_minute_of_a_rate_however_it_is_written(prefix: str, limit: int, period_ms: int) -> None:
+    rate = {f"{prefix}rate_limit": limit, f"{prefix}rate_period_ms": period_ms}
+    replicas = filled("a", group_max_unacked=100, **rate)
+    assert count_backlog(replicas.stats("q")) == 6
+    assert len(replicas.fetch(replicas.root, "q")) == 2
+    assert count_backlog(replicas.stats("q")) == 2 + 6
 
 
 def test_autoscaling_backlog_is_one_while_a_message_group_awaits_a_retry() -> None:

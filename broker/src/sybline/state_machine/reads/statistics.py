@@ -41,7 +41,7 @@ class GroupStats(Struct, frozen=True):
     paused_at_ms: int | None = None  # When the longest pause began.
     paused_messages: int = 0  # The blocked messages of the paused groups.
     waiting: int = 0  # The groups that lack only a token for their next delivery.
-    waiting_backlog: int = 0  # What those will soon deliver.
+    waiting_backlog: int = 0  # The blocked messages that the rates of groups will soon let through.
 
 
 class QueueStats(Struct, frozen=True):
@@ -221,7 +221,7 @@ def _stats(queue: Queue) -> QueueStats:
 
 def _group_stats(own: GroupLimits) -> GroupStats:
     held = own.held
-    backlog = max(1, round(held.waiting_backlog)) if held.waiting_groups else 0
+    backlog = held.beyond_burst + (max(1, round(held.waiting_backlog)) if held.waiting_groups else 0)
     return GroupStats(len(own.exceptions), *own.pauses, held.paused_messages, held.waiting_groups, backlog)
 
 

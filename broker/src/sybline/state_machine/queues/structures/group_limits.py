@@ -124,11 +124,13 @@ def _encode_rows(rows: dict[int, Any]) -> bytes:
 class HeldGroups:
     """Sums over the groups whose messages wait for a pause or for a token. They are derived, and only for display."""
 
-    __slots__ = ("_paused", "_waiting", "paused_messages", "waiting_backlog")
+    __slots__ = ("_beyond_burst", "_paused", "_waiting", "beyond_burst", "paused_messages", "waiting_backlog")
 
     def __init__(self) -> None:
         self._paused: dict[int, int] = {}
         self._waiting: dict[int, float] = {}
+        self._beyond_burst: dict[int, int] = {}
+        self.beyond_burst = 0  # What the groups with a token may soon deliver, after their burst.
         self.paused_messages = 0
         self.waiting_backlog = 0.0  # What the groups without a token will soon deliver, on average.
 
@@ -136,10 +138,13 @@ class HeldGroups:
     def waiting_groups(self) -> int:
         return len(self._waiting)
 
-    def update(self, number: int, paused_messages: int, backlog: float) -> None:
+    def update(self, number: int, paused_messages: int, backlog: float, beyond_burst: int) -> None:
         """Replace the part of one group."""
         self.paused_messages += paused_messages - self._paused.pop(number, 0)
         self.waiting_backlog += backlog - self._waiting.pop(number, 0.0)
+        self.beyond_burst += beyond_burst - self._beyond_burst.pop(number, 0)
+        if beyond_burst:
+            self._beyond_burst[number] = beyond_burst
         if paused_messages:
             self._paused[number] = paused_messages
         if backlog:
@@ -225,9 +230,9 @@ class GroupLimits:
         """Return the most messages that a group may start at once, or 0 if it must wait. Also update `held`."""
         is_paused, rate, slots = self._own.get(number, self._default)
         free, is_held = max(0, slots - group.slots), self.is_held(number)
-        is_waiting = is_held and not is_paused
-        backlog = min(free, group.blocked, rate.scaling_backlog) if is_waiting and rate is not None else 0.0
-        self.held.update(number, group.blocked if is_paused else 0, backlog)
+        backlog = 0.0 if is_paused or rate is None else min(free, group.blocked, rate.scaling_backlog)
+        beyond_burst = 0 if is_held or rate is None else max(0, int(backlog) - rate.burst)
+        self.held.update(number, group.blocked if is_paused else 0, backlog if is_held else 0.0, beyond_burst)
         return 0 if is_held else free if rate is None else min(free, rate.burst)
 
     def count_allowed(self, number: int, group: MessageGroup, now_ms: int) -> int:
