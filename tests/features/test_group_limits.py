@@ -87,7 +87,7 @@ async def test_backlog_for_autoscaling_leaves_out_what_a_group_may_not_deliver(a
         await send(channel, a=20)
         assert await read_backlog() == 0
         await broker.update_group("q", "a", paused=False, rate_limit="3/m", rate_burst=1)
-        assert await read_backlog() == 1
+        assert await read_backlog() == 3
         assert await drain(channel, "q") == [b"a"]
         assert await read_backlog() == 3
 

@@ -710,7 +710,7 @@ spec:
                 type: object
                 properties:
                   affinity:
-                    description: Node and pod affinity.
+                    description: Node and pod affinity. Only podAntiAffinity replaces the preference for separate nodes.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   topologySpreadConstraints:
@@ -3161,6 +3161,17 @@ spec:
                   pattern: ^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$
                 maxItems: 64
                 x-kubernetes-list-type: set
+              celery:
+                description: The queues on which the user may send and run Celery tasks, with remote control and events. It
+                  may neither delete nor purge them. A trailing * matches a prefix. Another namespace than the cluster's needs
+                  an empty prefix in spec.tenants.
+                type: array
+                items:
+                  type: string
+                  maxLength: 255
+                  pattern: ^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$
+                maxItems: 64
+                x-kubernetes-list-type: set
               roles:
                 description: Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is
                   allowed only in the cluster's own namespace.
@@ -3176,7 +3187,7 @@ spec:
                 x-kubernetes-list-type: set
               tags:
                 description: RabbitMQ's user tags. monitoring and impersonator are allowed only in the cluster's own namespace;
-                  a tenant needs an empty prefix for the others.
+                  another namespace needs an empty prefix for the others.
                 type: array
                 items:
                   type: string

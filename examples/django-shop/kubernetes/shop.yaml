@@ -6,7 +6,7 @@ metadata:
 spec:
   amqp:
     enabled: true
-    drainSeconds: 60   # A stopping member waits this long for running tasks. Keep it equal to the workers' grace period.
+    drainSeconds: 240  # A stopping member waits this long for running tasks. Keep it equal to the workers' grace period.
 ---
 # The workers add the job defaults and the dead-letter queue shop-dlq.
 apiVersion: sybline.io/v1alpha1
@@ -17,16 +17,14 @@ spec:
   cluster: {name: shop}
   type: classic        # as Celery declares it
 ---
-# shop/shop is the key shop of the exchange shop. The user can neither purge the queue nor read its dead letters.
+# The user can neither delete nor purge the queue, and cannot read its dead letters.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineUser
 metadata:
   name: shop-worker
 spec:
   cluster: {name: shop}
-  publish: [shop, shop/shop]
-  consume: [shop]
-  configure: [shop, shop/shop]
+  celery: [shop]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -41,7 +39,7 @@ spec:
     metadata:
       labels: *labels
     spec:
-      terminationGracePeriodSeconds: 60   # A stopping worker finishes its tasks, so this must exceed the longest one.
+      terminationGracePeriodSeconds: 240  # A stopping worker finishes its tasks, so this must exceed the longest one.
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext: {runAsNonRoot: true, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
@@ -68,9 +66,8 @@ spec:
       containers:
         - <<: *container
           name: worker
-          # Every worker also schedules. Gossip, mingle and events would need permissions for further queues.
-          command: [celery, --app=shop, worker, --beat, --concurrency=2, --loglevel=INFO,
-                    --without-gossip, --without-mingle, --without-heartbeat]
+          # Every worker also schedules.
+          command: [celery, --app=shop, worker, --beat, --concurrency=2, --loglevel=INFO]
       volumes:
         - name: ca
           secret:

@@ -13,6 +13,5 @@ INCIDENT = Path(os.environ["SHOP_DATABASE"]).with_name("incident")  # While this
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
 CELERY_TASK_DEFAULT_QUEUE = "shop"
 CELERY_BEAT_SCHEDULE = {"unpaid-orders": {"task": "shop.tasks.count_unpaid", "schedule": 10}}
-CELERY_WORKER_ENABLE_REMOTE_CONTROL = False  # It would need permissions for further queues.
 if ca := os.environ.get("AMQP_CA_FILE"):  # With amqps:// alone, Celery verifies nothing.
     CELERY_BROKER_USE_SSL = {"ca_certs": ca, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": None}

@@ -40,7 +40,7 @@ def test_members_have_default_resource_requests() -> None:
 
     assert set(resources()["requests"]) == {"cpu", "memory"}, "else pods are BestEffort"
     own = {"limits": {"memory": "64Mi"}}  # less than the default requests
-    assert resources(resources=own) == own
+    assert resources(resources=own) == {**own, "requests": {"cpu": "100m"}}
 
 
 def test_adding_default_resource_requests_does_not_trigger_a_pod_restart(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -265,3 +265,10 @@ async def test_service_account_login_replaces_the_users_password(world: World) -
     world.user("app")
     await world.settle()
     assert (identities(), await accepts(world, world.secret("app")["SYB_PASSWORD"])) == ((), True)
+
+
+async def test_a_namespace_with_a_prefix_cannot_have_the_grant_for_celery(world: World) -> None:
+    path = world.user("app", celery=["shop.tasks"])
+    await world.settle()
+    assert "spec.celery needs an empty prefix" in world.status(path)["conditions"][0]["message"]
+    assert world.machine.credential(USER) is None

@@ -34,7 +34,7 @@ from sybline.service.validation import (
     invalid,
 )
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
-from sybline.state_machine.accounts.roles import has_named_topology_permissions
+from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
 from sybline.state_machine.commands import (
     ChangePassword,
     CreateRole,
@@ -191,6 +191,7 @@ class AccountMethods:
             request.role,
             document.permissions,
             has_patterns=document.has_patterns,
+            has_mailboxes=has_mailbox_patterns(document.permissions),
             has_names=has_named_topology_permissions(document.permissions),
         )
         await self._gate.execute(call, command)

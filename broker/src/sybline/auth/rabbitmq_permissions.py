@@ -283,7 +283,7 @@ def _drop_covered_names(names: NameSet) -> list[tuple[str, str]]:
 
 @lru_cache(maxsize=limits.QUEUES_MAX)  # Many users list the same queues.
 def _is_valid_role_entity(entity: str) -> bool:
-    permission = Permission(Action.GET_MESSAGES.value, (entity,), ())
+    permission = Permission(Action.GET_MESSAGES.value, (), (entity,))  # An allow would accept a mailbox pattern.
     try:
         return parse_role_document(write_role_document("role", [permission])).permissions == (permission,)
     except BadRoleDocument:

@@ -13,7 +13,14 @@ from sybline import limits
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.state_machine.commands import Permission
-from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, ANY, NAMED_ACTIONS, Action, is_pattern
+from sybline.state_machine.permissions.actions import (
+    ADMIN_ACTIONS,
+    ANY,
+    NAMED_ACTIONS,
+    Action,
+    is_pattern,
+    mailbox_pattern,
+)
 
 _ALLOW: Final = "allow"
 _DENY: Final = "deny"
@@ -205,7 +212,8 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
         raise BadRoleDocument("invalid entity: {} must not contain control characters", entity)
     if _SECOND_ENTRY.search(entity):
         raise BadRoleDocument("invalid entity: {} contains a second entry; give each name separately", entity)
-    if _FOREIGN_PATTERN.search(entity):
+    allows_mailboxes = verdict.strip() == _ALLOW and entity == mailbox_pattern(entity)
+    if _FOREIGN_PATTERN.search(entity) and not allows_mailboxes:
         raise BadRoleDocument(
             "invalid entity: {} is not a supported pattern; write a name, or a prefix followed by '*'", entity
         )

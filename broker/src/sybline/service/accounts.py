@@ -14,7 +14,7 @@ from sybline.service.validation import (
 )
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
-from sybline.state_machine.accounts.roles import has_named_topology_permissions
+from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
 from sybline.state_machine.commands import PasswordHash, Permission
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
@@ -85,7 +85,13 @@ class AccountOperations:
         check_role_document(raw)
         await self._gate.authorize(call, Action.CREATE_ROLE)
         command = commands.ReplaceRole(
-            call.caller, name, raw, permissions, has_named_topology_permissions(permissions), expressions
+            call.caller,
+            name,
+            raw,
+            permissions,
+            has_named_topology_permissions(permissions),
+            expressions,
+            has_mailbox_patterns(permissions),
         )
         await self._gate.execute(call, command)
 

@@ -135,6 +135,7 @@ RESCHEDULING: Final = 9  # The due time of a scheduled or delayed message can be
 INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for the denied one.
 JOB_HISTORY: Final = 9  # A queue can keep a record of each finished run.
 SCHEDULE_CLAIMS: Final = 9  # A scheduler can claim an occurrence, and a schedule records skips and misses (F-26).
+MAILBOX_PATTERNS: Final = 9  # In a role, `*.NAME.pidbox` allows the queues of Celery's remote control.
 
 
 def unsupported_version_message(version: int) -> str:

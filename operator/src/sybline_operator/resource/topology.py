@@ -342,6 +342,12 @@ class UserSpec(VhostObjectSpec):
         "them. A key of a named exchange is EXCHANGE/KEY. A trailing * matches a prefix.",
         [],
     )
+    celery: Permissions = field(
+        "The queues on which the user may send and run Celery tasks, with remote control and events. It may neither "
+        "delete nor purge them. A trailing * matches a prefix. Another namespace than the cluster's needs an empty "
+        "prefix in spec.tenants.",
+        [],
+    )
     roles: list[Annotated[str, Schema(min_length=2, max_length=255)]] = field(
         "Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed only "
         "in the cluster's own namespace.",
@@ -351,8 +357,8 @@ class UserSpec(VhostObjectSpec):
         rules=[Rule("!('ROOT' in self)", "the role ROOT cannot be assigned by a resource")],
     )
     tags: list[Literal["management", "policymaker", "monitoring", "impersonator"]] = field(
-        "RabbitMQ's user tags. monitoring and impersonator are allowed only in the cluster's own namespace; a tenant "
-        "needs an empty prefix for the others.",
+        "RabbitMQ's user tags. monitoring and impersonator are allowed only in the cluster's own namespace; another "
+        "namespace needs an empty prefix for the others.",
         [],
         max_items=4,
         list_type="set",

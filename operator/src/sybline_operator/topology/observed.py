@@ -28,6 +28,7 @@ _STATE_VERSION: Final = 3  # The first with owners.
 _VHOSTS_VERSION: Final = 4  # The first with virtual hosts and claims.
 _IDENTITIES_VERSION: Final = 5
 _TAGS_VERSION: Final = 5  # The first in which tags other than `monitoring` have an effect.
+_MAILBOXES_VERSION: Final = 9
 HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user was held back.
 
 
@@ -182,6 +183,11 @@ class Topology:
         if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
         self.require_vhost_support()
+
+    def require_celery_grant_support(self) -> None:
+        """Raise NotReady unless roles can allow the queues of Celery's remote control."""
+        if self._settings.state_version < _MAILBOXES_VERSION:
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.9.0"))
 
     def require_service_account_logins(self) -> None:
         """Raise NotReady unless pods can log in with their ServiceAccounts."""

@@ -4,10 +4,10 @@ import secrets
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Final
 
 from sybline.identities import KUBERNETES, service_account_subject
 from sybline.role_names import per_user_role_name
+from sybline.user_grants import ACTIONS, CELERY, expand_grants
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
@@ -20,12 +20,6 @@ from sybline_operator.topology.restored_users import DISABLED, enable_restored_u
 from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_tags, check_user_may_be_adopted
 from sybline_operator.topology.user_secret import Listeners, UserSecret, read_referenced_password
 
-ACTIONS: Final = {  # by field of the spec
-    "publish": ("SubmitMessage", "SubmitBatchedMessages"),
-    "consume": ("GetMessages", "Ack", "BatchAck"),
-    "manage": ("PeekQueue", "PurgeQueue", "RedriveQueue"),
-    "configure": ("CreateQueue", "DeleteQueue", "AddRoutingKey", "DeleteRoutingKey"),
-}
 Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
 
 
@@ -35,6 +29,8 @@ def check_user_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
         yield from scope.check("spec.username", [resource.target])
     for field in ACTIONS:
         yield from scope.check(f"spec.{field}", resource.spec.get(field, ()))
+    if resource.spec.get(CELERY) and not scope.allows(""):
+        yield "spec.celery needs an empty prefix in spec.tenants, because it controls all workers of the virtual host"
     if resource.spec.get("roles") and not scope.is_own:
         yield "spec.roles is allowed only in the cluster's own namespace, because roles are not confined to a prefix"
     yield from check_tags(resource, scope)
@@ -61,6 +57,8 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
     if spec.service_account_name:
         topology.require_service_account_logins()
+    if spec.celery:
+        topology.require_celery_grant_support()
     if spec.tags:
         topology.require_user_tag_support(spec.tags)
     owner = topology.users.get(resource.target, pb.User()).owner.name
@@ -259,8 +257,7 @@ def _list_identities(resource: Resource) -> list[pb.Identity]:
 
 
 def _permissions_in_spec(resource: Resource) -> Allowed:
-    given = ((field, actions) for field, actions in ACTIONS.items() if resource.spec.get(field))
-    return {action: frozenset(resource.spec[field]) for field, actions in given for action in actions}
+    return {action: frozenset(names) for action, names in expand_grants(resource.spec).items()}
 
 
 def _permissions_in_role(topology: Topology, username: str) -> Allowed:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.auth.role_documents import parse_role_document
+from sybline.auth.role_documents import BadRoleDocument, parse_role_document
 from sybline.state_machine.commands import (
     AddBinding,
     AnyCommand,
@@ -188,3 +188,16 @@ def test_name_scoped_permissions_require_state_version_3() -> None:
     replicas = Replicas(version=2)
     role = CreateRole(replicas.root, "team", "{}", (Permission(Action.CREATE_QUEUE, ("shop.*",), ()),))
     assert reason_of(replicas.apply(role)) is Reason.INTERNAL
+
+
+def test_a_mailbox_pattern_allows_only_the_queues_of_that_control_exchange(replicas: Replicas) -> None:
+    ann = user(replicas, CreateQueue="allow:*.celery.pidbox,deny:secret*")
+    allowed = ["a@host.example.celery.pidbox", "1f.reply.celery.pidbox"]
+    others = ["a.other.pidbox", "celery.pidbox", "a.celery.pidbox.b", "events/a.celery.pidbox", "secret.celery.pidbox"]
+    assert [name for name in allowed + others if not denied(replicas, queue(ann, name, name))] == allowed
+
+
+@pytest.mark.parametrize("entry", ["deny:*.celery.pidbox", "allow:*.pidbox", "allow:*.*.pidbox", "allow:*.a.b.pidbox"])
+def test_other_suffix_patterns_are_rejected(replicas: Replicas, entry: str) -> None:
+    with pytest.raises(BadRoleDocument, match="not a supported pattern"):
+        user(replicas, CreateQueue=entry)

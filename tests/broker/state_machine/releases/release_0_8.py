@@ -1,6 +1,7 @@
 """What release 0.8.0 does where state version 9 has another rule."""
 
 from sybline.state_machine import commands as c
+from sybline.state_machine.replies import Rejected
 from tests.broker.state_machine.releases.script import before
 from tests.support.schedules import occurrence
 
@@ -21,3 +22,10 @@ def occurrence_has_one_message_whatever_its_part(log):
     for part in "12":
         log.send("q", headers=occurrence(due_ms) | {"x-sybline-scheduler": "a", "x-sybline-part": part})
     assert len(log.ids("q")) == 1
+
+
+@before("MAILBOX_PATTERNS")
+def mailbox_pattern_is_an_ordinary_name(log):
+    log.queue("a.celery.pidbox")
+    log.do(c.CreateRole(log.root, "worker", "{}", (c.Permission("DeleteQueue", ("*.celery.pidbox",), ()),)))
+    assert isinstance(log.apply(c.DeleteQueue(log.user("ann", "worker"), "a.celery.pidbox")), Rejected)

@@ -10,6 +10,7 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.gate import Gate
 from sybline.service.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
+from sybline.state_machine.accounts.roles import has_mailbox_patterns
 from sybline.state_machine.commands import (
     ApplyUser,
     DeleteOwnedQueue,
@@ -79,6 +80,7 @@ class OwnerMethods:
             request.password_version,
             request.grace_ms,
             identities,
+            has_mailbox_patterns(permissions),
         )
         await self._gate.execute(call, command)
         return b""

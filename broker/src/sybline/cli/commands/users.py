@@ -17,6 +17,7 @@ from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.exchange_kinds import PREDECLARED, kind_from_proto
 from sybline.role_names import per_user_role_name
+from sybline.user_grants import expand_grants
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
@@ -57,9 +58,12 @@ _PERMISSIONS: Final = (
         metavar="QUEUE",
         help="queue that the user may consume from; `a*` matches a prefix; repeatable",
     ),
+    repeatable(
+        "--celery",
+        metavar="QUEUE",
+        help="queue on which the user may send and run Celery tasks, with remote control and events; repeatable",
+    ),
 )
-_PUBLISHING: Final = ("SubmitMessage", "SubmitBatchedMessages")
-_CONSUMING: Final = ("GetMessages", "Ack", "BatchAck")
 _OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
 _DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
 
@@ -122,8 +126,8 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
     aliases=["add"],
 )
 async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Create a user with its roles. The permissions of --producer and --consumer go into a personal role."""
-    own = await _create_personal_role(client, arguments) if arguments.publish or arguments.consume else ()
+    """Create a user with its roles. The permissions of its other flags go into a personal role."""
+    own = await _create_personal_role(client, arguments) if expand_grants(vars(arguments)) else ()
     request = pb.CreateUserRequest(
         username=arguments.name,
         password=arguments.new_password,
@@ -146,8 +150,8 @@ async def _create_user(client: MemberClient, arguments: Namespace) -> CommandRes
 
 @USERS.command("allow", "grant a user permission to publish or consume", _NAME, *_PERMISSIONS)
 async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    if not (arguments.publish or arguments.consume):
-        raise CommandFailed("nothing to allow: give --producer or --consumer")
+    if not expand_grants(vars(arguments)):
+        raise CommandFailed("nothing to allow: give --producer or --consumer, or --celery")
     role = await _personal_role_name(client, arguments.name)
     found = await find_role(client, role)
     if found is not None and not found.users and role != per_user_role_name(arguments.name):
@@ -185,12 +189,11 @@ async def _personal_role_name(client: MemberClient, user: str) -> str:
 
 
 async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
-    """Grant the requested publish and consume permissions in a user's personal role, creating it if `role` is None."""
+    """Grant the requested permissions in a user's personal role, creating it if `role` is None."""
     rights = {right.action: right for right in role.rights} if role is not None else {}
-    for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
-        for action in actions if entities else ():
-            right = rights.setdefault(action, pb.Right(action=action))
-            right.allow.extend(entity for entity in entities if entity not in right.allow)
+    for action, entities in expand_grants(vars(arguments)).items():
+        right = rights.setdefault(action, pb.Right(action=action))
+        right.allow.extend(entity for entity in entities if entity not in right.allow)
     rights.setdefault(_OWN_PASSWORD, pb.Right(action=_OWN_PASSWORD, allow=["*"]))
     await client.call_with_retries("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
 

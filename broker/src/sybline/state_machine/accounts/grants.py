@@ -6,6 +6,7 @@ The inputs are plain values, so the same code serves stored users and token clai
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import (
     EVERYTHING,
     NO_PERMISSIONS,
@@ -16,7 +17,7 @@ from sybline.state_machine.accounts.roles import Entities, Rule
 from sybline.state_machine.accounts.scopes import TokenTopicPermissions
 from sybline.state_machine.commands import TopicExpressions
 from sybline.state_machine.patterns.matcher import SearchCost, compile_pattern
-from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action, mailbox_pattern
 
 _ALL: Final = Entities((ANY,))
 _CONSUMING: Final = (Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
@@ -50,6 +51,11 @@ class Grant:
             if entity in names:
                 return True
         return with_patterns and any(each.match(entity) for each in self._allowed_patterns)
+
+    def permits_mailbox(self, queue: str, version: int) -> bool:
+        """Return whether a mailbox pattern allows the action on a queue at this state version (A-14)."""
+        pattern = version >= versions.MAILBOX_PATTERNS and mailbox_pattern(queue)
+        return bool(pattern) and any(pattern in names for names in self._allowed) and not self.denies(queue)
 
     def denies(self, entity: str) -> bool:
         """Return whether a deny rule matches the resource name `entity`, exactly or by prefix pattern."""

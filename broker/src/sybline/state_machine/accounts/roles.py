@@ -15,6 +15,7 @@ from sybline.state_machine.permissions.actions import (
     NAMED_ACTIONS,
     Action,
     is_pattern,
+    mailbox_pattern,
 )
 
 
@@ -79,6 +80,11 @@ def has_named_topology_permissions(permissions: Iterable[Permission]) -> bool:
     Such a permission requires the state version TOPOLOGY_PERMISSIONS.
     """
     return any(each.action in NAMED_ACTIONS and (*each.allow, *each.deny) != (ANY,) for each in permissions)
+
+
+def has_mailbox_patterns(permissions: Iterable[Permission]) -> bool:
+    """Return whether an entry requires the state version MAILBOX_PATTERNS."""
+    return any(name == mailbox_pattern(name) for each in permissions for name in each.allow)
 
 
 def check_permissions(permissions: tuple[Permission, ...], version: int) -> None:

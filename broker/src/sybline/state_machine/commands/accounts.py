@@ -81,8 +81,9 @@ class CreateRole(Command, frozen=True, tag=36):
     # An entity is a pattern, which release 0.1.0 would read as a name. The field only requires state version 2.
     has_patterns: bool = False
     has_names: bool = False  # See `roles.has_named_topology_permissions`. The field only requires state version 3.
+    has_mailboxes: bool = False  # Likewise for `roles.has_mailbox_patterns`.
     since = 1
-    fields_since: ClassVar = {"has_patterns": 2, "has_names": 3}
+    fields_since: ClassVar = {"has_patterns": 2, "has_names": 3, "has_mailboxes": versions.MAILBOX_PATTERNS}
 
     def introduced_names(self) -> tuple[str, ...]:
         return _resource_names(self.permissions)
@@ -97,8 +98,9 @@ class ReplaceRole(Command, frozen=True, tag=42):
     permissions: tuple["Permission", ...]
     has_names: bool = False
     expressions: tuple[str, ...] = ()  # RabbitMQ's, if `permissions` are their translation. No rule reads them.
+    has_mailboxes: bool = False
     since = 2
-    fields_since: ClassVar = {"has_names": 3, "expressions": 4}
+    fields_since: ClassVar = {"has_names": 3, "expressions": 4, "has_mailboxes": versions.MAILBOX_PATTERNS}
 
     def introduced_names(self) -> tuple[str, ...]:
         return _resource_names(self.permissions)
@@ -194,8 +196,9 @@ class ApplyUser(Command, frozen=True, tag=43):
     password_version: str
     grace_ms: int
     identities: tuple[ClientIdentity, ...] = ()  # They replace the user's whenever `password` is given.
+    has_mailboxes: bool = False  # As in CreateRole.
     since = 3
-    fields_since: ClassVar = {"identities": versions.IDENTITY_LOGINS}
+    fields_since: ClassVar = {"identities": versions.IDENTITY_LOGINS, "has_mailboxes": versions.MAILBOX_PATTERNS}
 
     def introduced_names(self) -> tuple[str, ...]:
         return _resource_names(self.permissions)

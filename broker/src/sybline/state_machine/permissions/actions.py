@@ -92,3 +92,16 @@ MANAGEMENT_TAGS: Final = frozenset({MANAGEMENT, POLICYMAKER, MONITORING, ADMINIS
 def is_pattern(entity: str) -> bool:
     """Return whether an entity is a prefix pattern such as `a*`."""
     return entity.endswith(ANY) and entity != ANY
+
+
+def mailbox_pattern(name: str) -> str:
+    """Return the pattern that covers a queue of Celery's remote control, such as `*.celery.pidbox`, or "" (A-14).
+
+    These names begin with a host or a random id, so no prefix covers them. The `*` covers no slash, because it would
+    then reach the keys of every exchange.
+    """
+    if not name.endswith(".pidbox"):
+        return ""
+    start, slash, rest = name.rpartition("/")
+    _, *suffix = rest.rsplit(".", 2)
+    return ".".join((start + slash + ANY, *suffix)) if len(suffix) == 2 and ANY not in start + suffix[0] else ""

@@ -9,7 +9,7 @@ from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, required_permissions
-from sybline.state_machine.accounts.grants import Grants
+from sybline.state_machine.accounts.grants import Grant, Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, QUEUE_ACTIONS, Action
@@ -75,7 +75,7 @@ class Subject(Struct, gc=False):
         """Like `check`, without the denies that a queue inherits."""
         grant, expressions = self.grants.get(action), self.grants.expressions
         if by_roles is UNSET and grant is not None:
-            if grant.is_unlimited or grant.permits(name, with_patterns=self._has_role_patterns):
+            if grant.is_unlimited or self.permits(grant, name):
                 return None
         elif by_roles is None:
             return None
@@ -101,9 +101,11 @@ class Subject(Struct, gc=False):
         ]
         return action in self.grants or bool(sides and NOTHING not in sides and self.grants.grant_unless_denied(action))
 
-    @property
-    def _has_role_patterns(self) -> bool:
-        return self.state.version >= versions.ROLE_PATTERNS
+    def permits(self, grant: Grant, name: str) -> bool:
+        """Return whether a grant covers a name, with the patterns of this state version."""
+        version = self.state.version
+        has_prefixes = version >= versions.ROLE_PATTERNS
+        return grant.permits(name, with_patterns=has_prefixes) or grant.permits_mailbox(name, version)
 
     @property
     def has_monotonic_denies(self) -> bool:
@@ -113,7 +115,7 @@ class Subject(Struct, gc=False):
     def role_allows(self, action: Action, name: str = "") -> bool:
         """Like `may`, but consider only roles and ignore permission patterns."""
         grant = self.grants.get(action)
-        return grant is not None and (not name or grant.permits(name, with_patterns=self._has_role_patterns))
+        return grant is not None and (not name or self.permits(grant, name))
 
     def role_allows_prefix(self, action: Action, prefix: str) -> bool:
         return action in self.grants and self.grants[action].allows_all_with_prefix(prefix)

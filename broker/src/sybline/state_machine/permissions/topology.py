@@ -165,7 +165,7 @@ class ChangeBinding(Struct):
         if grant is None:
             return forbidden(self.action, "")
         for name in names:
-            if not grant.permits(name, with_patterns=True):
+            if not who.permits(grant, name):
                 return forbidden(self.action, name)
         exchange = who.vhost.exchanges.find(self.exchange)
         if exchange is None or (exchange.matches_keys and not exchange.is_pattern(self.key)):
