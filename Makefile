@@ -19,7 +19,7 @@ COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --
 HELP_START := run|shop|test|test-all|check|fmt|bench|docs|clean
 HELP_CODE := sync|lock|proto|manifest|references|pictures|rule-logs
 HELP_KUBERNETES := e2e[^ ]*
-HELP_RELEASE := image|operator-image|release|release-sign|workflows
+HELP_RELEASE := image|operator-image|release|release-sign|release-upload|workflows
 # $(call help_group,title,pattern,option of grep)
 help_group = echo '$(1)'; sed -nE 's/^([a-z0-9-]+):.*\#\# /\1 /p' $(MAKEFILE_LIST) | grep -E $(3) '^($(2)) ' \
   | while read -r target text; do printf '  make %-$(HELP_WIDTH)s %s\n' "$$target" "$$text"; done
@@ -418,7 +418,12 @@ base:  # the pinned base under the tag that the Dockerfiles name, for builds tha
 
 DIST ?= dist
 release: sync  ## push images and charts to REGISTRY=HOST[:PORT][/PATH], and write the other files into dist/
-	$(BIN)/python -m release --registry '$(REGISTRY)' --base '$(BASE)' --output '$(DIST)'
+	$(BIN)/python -m release --registry '$(REGISTRY)' --base '$(BASE)' --output '$(DIST)' \
+	  --repository '$(REPOSITORY)' --pypi '$(or $(PYPI),false)'
+
+.PHONY: release-upload
+release-upload: .venv-tools/.synced  ## upload the package of `make release PYPI=true` to PyPI, or to UV_PUBLISH_URL
+	.venv-tools/bin/uv publish $(UPLOAD_OPTIONS) $(UPLOAD_CHECK) '$(DIST)'/*.whl '$(DIST)'/*.tar.gz
 
 release-sign:  ## sign what `make release` made, with Cosign; keyless unless COSIGN_OPTIONS=--key=FILE
 	xargs cosign sign --yes --recursive $(COSIGN_OPTIONS) <'$(DIST)/references.txt'

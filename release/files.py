@@ -1,20 +1,38 @@
-"""The files of a release that name its images: charts, install.yaml and compose.yaml. Also the checksums."""
+"""The files of a release: the package, the charts, install.yaml, compose.yaml and the checksums."""
 
 import hashlib
 import shutil
+import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from charts.generate import CHARTS, MANIFEST, VERSION
+from charts.generate import CHARTS, KUBE_VERSION_FLAG, MANIFEST, VERSION
 from release.images import BROKER, OPERATOR
+from release.pages import Pages
 from release.registry import Registry
 from release.tools import ROOT, ReleaseError, run
 
 CHART_NAMES: Final = ("sybline-operator", "sybline-cluster")
 REFERENCES: Final = "references.txt"  # the images and charts in the registry, by digest; the workflow signs each line
 CHECKSUMS: Final = "SHA256SUMS"
+NOTES: Final = "NOTES.md"
+
+
+def build_package(pages: Pages | None, output: Path) -> None:
+    """Build the sdist and the wheel. A commit always gives the same bytes, so an upload can be repeated."""
+    build = (sys.executable, "-m", "hatchling", "build", "-d")
+    with tempfile.TemporaryDirectory(prefix="sybline-package-") as directory:
+        source = Path(directory, f"sybline-{VERSION}")
+        run(*build, directory, "-t", "sdist")
+        run("tar", "-C", directory, "-xf", f"{source}.tar.gz")
+        (source / "PKG-INFO").unlink()  # It has the README of the repository.
+        if pages is not None:
+            (source / "README.md").write_text(pages.build_readme(), encoding="utf-8")
+            with (source / "pyproject.toml").open("a", encoding="utf-8") as project:
+                project.write("\n[project.urls]\n" + "".join(f'{name} = "{url}"\n' for name, url in pages.urls.items()))
+        run(*build, output, cwd=source)
 
 
 def package_charts(registry: Registry, output: Path) -> dict[str, Path]:
@@ -30,6 +48,7 @@ def package_charts(registry: Registry, output: Path) -> dict[str, Path]:
             f"brokerImage: {BROKER}:{VERSION}\n": f"brokerImage: {registry.image(BROKER)}\n",
         }
         values.write_text(_replace(values, changes), encoding="utf-8")
+        run("helm", "lint", KUBE_VERSION_FLAG, *copies)
         run("helm", "package", *copies, "--destination", output)
     return {name: output / f"{name}-{VERSION}.tgz" for name in CHART_NAMES}
 

@@ -14,11 +14,12 @@ from release.tools import run
 BROKER: Final = "sybline"
 OPERATOR: Final = "sybline-operator"
 DOCKERFILES: Final = {BROKER: "broker/Dockerfile", OPERATOR: "operator/Dockerfile"}
+_CHECKS: Final = {BROKER: "version", OPERATOR: "crd"}
 ARCHITECTURES: Final = ("amd64", "arm64")
 
 
-def build(registry: Registry, name: str, base: str) -> None:
-    """Build an image for every architecture."""
+def build(registry: Registry, name: str, base: str, repository: str) -> None:
+    """Build an image for every architecture. GitHub lists it under the repository that its label names."""
     revision = run("git", "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*", quiet=True).strip()
     for architecture in ARCHITECTURES:
         run(
@@ -27,10 +28,17 @@ def build(registry: Registry, name: str, base: str) -> None:
             f"--build-arg=BASE={base}",
             f"--label=org.opencontainers.image.version={VERSION}",
             f"--label=org.opencontainers.image.revision={revision}",
+            *([f"--label=org.opencontainers.image.source={repository}"] if repository else []),
             f"--file={DOCKERFILES[name]}",
             f"--tag={registry.image(name)}-{architecture}",
             ".",
         )
+
+
+def check(registry: Registry, name: str) -> None:
+    """Start the built image that the engine's processor can run."""
+    architecture = run("docker", "version", "--format={{.Server.Arch}}", quiet=True).split()[0]
+    run("docker", "run", "--rm", "--network=none", f"{registry.image(name)}-{architecture}", _CHECKS[name])
 
 
 def push(registry: Registry, name: str) -> str:
@@ -43,12 +51,12 @@ def push(registry: Registry, name: str) -> str:
     return f"{image}@{find_digest(run('docker', 'buildx', 'imagetools', 'inspect', image))}"
 
 
-def write_sboms(name: str, reference: str, output: Path) -> None:
-    """Write an SPDX file for each architecture of a pushed image, with its Debian and Python packages."""
+def write_sboms(registry: Registry, name: str, output: Path) -> None:
+    """Write an SPDX file for each architecture of a built image, with its Debian and Python packages."""
     for architecture in ARCHITECTURES:
         path = output / f"{name}-{VERSION}-{architecture}.spdx.json"
         run(
-            *("env", "SYFT_CHECK_FOR_APP_UPDATE=false", "syft", "scan", f"registry:{reference}"),
-            f"--platform=linux/{architecture}",
+            *("env", "SYFT_CHECK_FOR_APP_UPDATE=false", "syft", "scan"),
+            f"docker:{registry.image(name)}-{architecture}",
             f"--output=spdx-json={path}",
         )

@@ -28,6 +28,16 @@ class Registry:
                 f"REGISTRY is {self.address!r}, but must be HOST[:PORT][/PATH] in lower case and without a scheme, "
                 "as in `make release REGISTRY=registry.example/team`"
             )
+        if f".{self.address.partition('/')[0]}".endswith(".docker.io"):
+            raise ReleaseError(f"REGISTRY is on Docker Hub, which rejects nested names such as {self.charts}/NAME")
+
+    @property
+    def charts(self) -> str:
+        return f"oci://{self.address}/charts"
+
+    @property
+    def helm_flags(self) -> list[str]:
+        return ["--plain-http"] if _LOOPBACK.match(self.address) else []  # as Docker does by itself
 
     def repository(self, name: str) -> str:
         """Return the name of an image without its tag."""
@@ -39,8 +49,7 @@ class Registry:
 
     def push_chart(self, name: str, package: Path) -> str:
         """Push a packaged chart, and return its reference with the digest."""
-        plain = ["--plain-http"] if _LOOPBACK.match(self.address) else []  # as Docker does by itself
-        printed = run("helm", "push", package, f"oci://{self.address}/charts", *plain)
+        printed = run("helm", "push", package, self.charts, *self.helm_flags)
         return f"{self.image(f'charts/{name}')}@{find_digest(printed)}"
 
 

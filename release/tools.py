@@ -21,8 +21,8 @@ class ReleaseError(Exception):
     """The release cannot be made; the text says why."""
 
 
-def run(*words: str | Path, quiet: bool = False) -> str:
-    """Run a command in the repository, and return its standard output followed by its standard error.
+def run(*words: str | Path, quiet: bool = False, cwd: Path = ROOT) -> str:
+    """Run a command, and return its standard output followed by its standard error.
 
     Raises:
         ReleaseError: the program is missing, failed or timed out.
@@ -32,7 +32,7 @@ def run(*words: str | Path, quiet: bool = False) -> str:
         sys.stderr.write(f"$ {shlex.join(command)}\n")
     try:
         ran = subprocess.run(  # noqa: S603 - no shell
-            command, cwd=ROOT, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
+            command, cwd=cwd, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ReleaseError(f"{command[0]}: {error}") from error

@@ -1,5 +1,4 @@
-# Publishes and signs the release of a tag such as v1.2.3. It needs the repository variable REGISTRY (HOST[:PORT][/PATH])
-# and the secrets REGISTRY_USERNAME and REGISTRY_PASSWORD. See docs/internals/releasing.md.
+# Publishes and signs the release of a tag such as v1.2.3. docs/internals/releasing.md has the optional variables.
 name: release
 on:
   push:
@@ -9,13 +8,15 @@ permissions:
 concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
 env:
-  REGISTRY: ${{ vars.REGISTRY }}
+  REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+  PYPI: ${{ vars.PYPI }}
+  UPLOAD_OPTIONS: --trusted-publishing=always
   COSIGN: v3.0.4
   SYFT: v1.44.0
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1  # v7.0.1
         with:
@@ -24,12 +25,11 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
           python-version: "3.12"
-      - name: check the tag and the variable
+      - name: check the tag
         run: |
           version=$(python -c 'import tomllib; print(tomllib.load(open("pyproject.toml", "rb"))["project"]["version"])')
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::The tag is $GITHUB_REF_NAME, but pyproject.toml has version $version."; exit 1; }
           [ -f "docs/releases/$version.md" ] || { echo "::error::docs/releases/$version.md is missing."; exit 1; }
-          [ -n "$REGISTRY" ] || { echo "::error::Set the repository variable REGISTRY."; exit 1; }
       - run: make check test
   publish:
     needs: check
@@ -37,7 +37,8 @@ jobs:
     timeout-minutes: 60
     permissions:
       contents: write  # to create the release
-      id-token: write  # to sign with the workflow's identity instead of a stored key
+      packages: write  # to push to GitHub's registry
+      id-token: write  # to sign, and to upload to PyPI, with the workflow's identity instead of a stored key
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1  # v7.0.1
         with:
@@ -45,6 +46,16 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
           python-version: "3.12"
+      # A new build has other digests, so it must not replace the images of a finished release.
+      - name: check that the release is unfinished
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          is_draft=$(gh release list --limit 1000 --json tagName,isDraft --jq ".[] | select(.tagName == \"$GITHUB_REF_NAME\") | .isDraft")
+          case $is_draft in
+            *false*) echo "::error::$GITHUB_REF_NAME is released already."; exit 1 ;;
+            true) gh release delete "$GITHUB_REF_NAME" --yes ;;  # An interrupted upload leaves a draft.
+          esac
       - name: install Cosign and Syft
         env:
           GOTOOLCHAIN: auto
@@ -54,9 +65,16 @@ jobs:
           echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
       - name: log in to the registry
         env:
+          REGISTRY: ${{ vars.REGISTRY }}
+          OWN_TOKEN: ${{ github.token }}
           USERNAME: ${{ secrets.REGISTRY_USERNAME }}
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
+          # The secrets belong to the variable's registry, and the workflow's token goes only to GitHub's.
+          if [ -z "$REGISTRY" ]; then REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,} PASSWORD=''; fi
+          if [[ $REGISTRY == ghcr.io/* && -z $PASSWORD ]]; then USERNAME=$GITHUB_ACTOR PASSWORD=$OWN_TOKEN; fi
+          [[ -n $USERNAME && -n $PASSWORD ]] || { echo "::error::$REGISTRY needs the secrets REGISTRY_USERNAME and REGISTRY_PASSWORD."; exit 1; }
+          echo "REGISTRY=$REGISTRY" >>"$GITHUB_ENV"
           docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
           helm registry login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
       - run: make release
@@ -67,7 +85,9 @@ jobs:
             --certificate-oidc-issuer https://token.actions.githubusercontent.com)
           cosign verify-blob "${signer[@]}" --bundle dist/SHA256SUMS.sigstore.json dist/SHA256SUMS
           xargs cosign verify "${signer[@]}" <dist/references.txt >/dev/null
+      - if: env.PYPI == 'true'
+        run: make release-upload
       - name: create the release
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "docs/releases/${GITHUB_REF_NAME#v}.md" dist/*
+        run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file dist/NOTES.md dist/*

@@ -1,13 +1,15 @@
 """A release rejects wrong input before it builds anything, and its manifests name the pushed images."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
+import markdown
 import pytest
 import yaml
 
-from release import files
+from release import files, pages
 from release.registry import Registry
 from release.tools import ROOT, ReleaseError
 
@@ -57,3 +59,33 @@ def test_the_manifests_name_only_the_pushed_images(tmp_path: Path) -> None:
     assert {"name": "SYBLINE_OPERATOR_BROKER_IMAGE", "value": images["sybline"]} in container["env"]
     services = yaml.safe_load((tmp_path / "compose.yaml").read_text())["services"]
     assert {service["image"] for service in services.values()} == {images["sybline"]}
+
+
+def test_docker_hub_is_rejected_before_anything_is_pushed() -> None:
+    with pytest.raises(ReleaseError, match="nested names"):
+        Registry("docker.io/team")
+
+
+PAGES = pages.Pages("https://git.example/Ann/broker", Registry("registry.example/ann"), is_on_index=True)
+
+
+@pytest.mark.parametrize("build", [PAGES.build_readme, PAGES.build_notes])
+def test_published_pages_have_only_absolute_links_and_name_the_registry(build) -> None:
+    html = markdown.markdown(build(), extensions=["fenced_code", "tables"])
+    links = re.findall(r'(href|src)="([^"]*)"', html)
+    assert links
+    assert [url for kind, url in links if not url.startswith("http") or (kind == "src" and "/blob/" in url)] == []
+    assert "oci://registry.example/ann/charts/sybline-operator" in html
+    assert "no public packages" not in html
+
+
+def test_without_pypi_the_notes_install_the_wheel_of_the_release() -> None:
+    notes = pages.Pages(PAGES.repository, PAGES.registry, is_on_index=False).build_notes()
+    assert f"] @ {PAGES.repository}/releases/download/{pages.TAG}/sybline-" in notes
+
+
+def test_a_broken_link_stops_the_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "README.md").write_text("# A\n\n`tasks[0](argument)`\n\n[`b`](docs/gone.md#c)")
+    monkeypatch.setattr(pages, "ROOT", tmp_path)
+    with pytest.raises(ReleaseError, match=r"links to docs/gone\.md#c"):
+        PAGES.build_readme()

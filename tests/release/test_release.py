@@ -20,6 +20,7 @@ from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3_600)]
 
+REPOSITORY = "https://git.example/team/sybline"
 ELF_MACHINES = {"amd64": 62, "arm64": 183}
 
 
@@ -49,7 +50,9 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
     with subprocess.Popen([program, "serve", directory / "registry.yml"]) as registry:
         try:
             # The registry listens long before the first push, which follows all builds.
-            print(run("make", "release", f"REGISTRY={found.registry}", f"DIST={found.files}"))
+            print(
+                run("make", "release", f"REGISTRY={found.registry}", f"DIST={found.files}", f"REPOSITORY={REPOSITORY}")
+            )
             yield found
         finally:
             registry.kill()
@@ -69,6 +72,7 @@ def test_the_sdist_builds_the_same_wheel(released: Released, tmp_path: Path) -> 
     (ours,), (theirs,) = released.files.glob("*.whl"), tmp_path.glob("*/dist/*.whl")
     with zipfile.ZipFile(ours) as first, zipfile.ZipFile(theirs) as second:
         assert {each.filename: each.CRC for each in first.filelist} == {e.filename: e.CRC for e in second.filelist}
+        assert f"]({REPOSITORY}/blob/" in first.read(f"sybline-{VERSION}.dist-info/METADATA").decode()
 
 
 @pytest.mark.parametrize("architecture", ARCHITECTURES)
