@@ -363,22 +363,23 @@ e2e-workers: sync .venv-tools/.synced  ## eight Celery workers with tasks of 60 
 	$(E2E) e2e-workers-here
 
 e2e-shop: LONG = 1
-e2e-shop: EXTRA_IMAGE = shop
-e2e-shop: sync  ## the Django shop through a deployment of its workers and a restart of its members; as e2e-crash
+e2e-shop: EXTRA_IMAGE = shop release
+e2e-shop: sync  ## the Django shop through an upgrade, a deployment with a new periodic task, and a restart of its members; as e2e-crash
 	$(E2E) e2e-shop-here
 
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down
 
 e2e-here:  # with SYBLINE_E2E_… set
-	$(BIN)/python -m tests.e2e.downgrade
-	$(BIN)/python -m tests.e2e.readme
+	$(if $(LONG),$(BIN)/python -m tests.e2e.downgrade)
+	$(BIN)/python -m tests.e2e.readme $(if $(LONG),--long)
 	@$(MAKE) --no-print-directory -j2 e2e-api-here e2e-scenarios-here
 	$(if $(LONG),$(BIN)/python -m tests.e2e.gitops)
 
 # These two mostly wait for Kubernetes, in namespaces of their own.
 e2e-api-here:
-	@set -o pipefail; $(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist load --maxschedchunk 1 tests/e2e --durations=5 \
+	@set -o pipefail; $(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist load --maxschedchunk 1 --durations=5 \
+	  $(if $(LONG),tests/e2e,$(patsubst %,tests/e2e/test_%.py,admission_api api_server network_policy packages)) \
 	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" 2>&1 | sed -u 's/^/api | /'
 
 e2e-scenarios-here:

@@ -1,8 +1,8 @@
 """End to end on a real Kubernetes cluster, named by SYBLINE_E2E_KUBECONFIG: `python -m tests.e2e --image sybline:TAG`.
 
-Installs the operator by its chart, plays scenarios under load, waits for a minute without changes, drains the queues,
-and prints the table and the checker's report. The exit status is 0 only if nothing was lost, resurrected or stuck, and
-the operator only refreshed the status in that minute.
+Installs the operator by its chart, plays scenarios under load, drains the queues, and prints the table and the
+checker's report. The exit status is 0 only if nothing was lost, resurrected or stuck. A run with a long scenario ends
+with a minute without changes, in which the operator may only refresh the status.
 """
 
 import argparse
@@ -98,7 +98,8 @@ async def live(life: Life, scenarios: list[Scenario], table: Table, *, seed: int
             if trail is None:  # after each scenario, because an operator that is started again counts from 0
                 refused = forbidden(await asyncio.to_thread(operator_page, life.kube))
                 assert not refused, f"the operator lacks a right: {refused}"
-        await _rest(life, meter, table)
+        if not all(scenario.core for scenario in scenarios):
+            await _rest(life, meter, table)
         await load.stop_publishing()
         await load.stop()
         drained = await load.drain(deadline_s=DRAINED_S)

@@ -403,8 +403,8 @@ def _last_line(text: str) -> str:
 def _run(source: Source, arguments: argparse.Namespace) -> int:
     try:
         environment = source.up()
-        if arguments.extra_image:
-            source.add_image(arguments.extra_image)
+        for extra in arguments.extra_image:
+            source.add_image(extra)
         print(f"e2e: on {source.text}, {environment.images.broker}", flush=True)
         status = follow(arguments.command, deadline_s=arguments.limit_s, environment=environment.variables)
         if status:
@@ -435,7 +435,7 @@ def main() -> int:
     command = actions.add_parser("run", help="run a command with a cluster, and end what was started")
     command.add_argument("--keep", action="store_true", help="leave it running, for `down`")
     command.add_argument("--limit-s", type=float, default=7_200.0, help="of the command")
-    command.add_argument("--extra-image", choices=EXTRAS, help="also build and load this image")
+    command.add_argument("--extra-image", choices=EXTRAS, action="append", default=[], help="also build and load it")
     command.add_argument("command", nargs="+")
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, _end)

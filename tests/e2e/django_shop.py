@@ -1,19 +1,26 @@
-"""The Django shop takes orders through a deployment of its workers and a restart of its members: `make e2e-shop`.
+"""The Django shop takes orders through an upgrade, a deployment and a restart of its members: `make e2e-shop`.
 
-The Kubernetes tutorial's commands install it. The workers' logs show how often each task ran.
+The Kubernetes tutorial's commands install it, or update it after the upgrade. A task of three minutes runs during the
+upgrade and the deployment. The workers' logs show how often each task ran.
 """
 
+import json
 import re
 import subprocess
 import sys
 import tempfile
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+import yaml
+
+from sybline.state_machine.versions import KNOWN
+from tests.e2e.images import EXTRAS, ROOT
 from tests.e2e.installation import ENFORCED
 from tests.e2e.kube import Json, wait_for
 from tests.e2e.life import SETTLED_S, Life
@@ -34,6 +41,15 @@ while not os.path.exists("/database/closed"):
         place_order("bakery")
     time.sleep(0.1)
 """
+# These stand for other releases of the shop. Each runs the worker's command after one change.
+RELEASE: Final = "import sys; from shop import app\n{}\napp.worker_main(sys.argv[1:])"
+WITHOUT_CONTROL: Final = "app.conf.worker_enable_remote_control = False"
+WITH_NEW_TASK: Final = """
+@app.task(name="added", bind=True)
+def added(self):
+    print(f"the added task is due at {self.request.get('x-sybline-due')}")
+app.conf.beat_schedule["added"] = {"task": "added", "schedule": 10}
+"""
 ORDERS: Final = "from shop.models import Order; print(*Order.objects.filter(is_paid={}).values_list('pk', flat=True))"
 
 
@@ -44,26 +60,67 @@ class Shop:
         self.life, self.kube = life, life.kube
         self._directory, self._stack = directory, stack
 
+    def upgrade(self) -> None:
+        """Open the shop on the last release, with the grants of 0.8.0, and upgrade the members."""
+        objects = list(yaml.safe_load_all((ROOT / "examples/django-shop/kubernetes/shop.yaml").read_text()))
+        specs = {each["kind"]: each["spec"] for each in objects}
+        specs["SyblineCluster"]["image"] = EXTRAS["release"]
+        user, names = specs["SyblineUser"], ["shop", "shop/shop"]
+        user.update(consume=user.pop("celery"), publish=names, configure=names)
+        worker = _change_release(specs["Deployment"], WITHOUT_CONTROL)
+        worker["command"] += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
+        self.kube.kubectl("apply", "-f", "-", text=yaml.safe_dump_all(objects))
+        self._open()
+        version = self.life.status()["stateVersion"]
+        with self._exporting("upgrade"):
+            self._roll_members({"image": self.life.image})
+        wait_for("the state version rises", lambda: self.life.status()["stateVersion"] == KNOWN, deadline_s=SETTLED_S)
+        print(f"the state version went from {version} to {KNOWN}", flush=True)
+
     def install(self) -> None:
-        self.kube.kubectl("label", "namespace", self.kube.namespace, *map("=".join, ENFORCED.items()))
         follow_steps(read_tutorial()[2], write_kubeconfig(self._directory, self.kube.namespace))
+        self._open()
+        assert "pong" in self._run_celery("inspect", "ping", "--timeout=10")
+
+    def _open(self) -> None:
+        """Wait for the workers, and start the customers unless they run."""
         self.life.settle(3)
-        self._follow_logs()
-        pod = self.kube.get("deployment", WORKER)["spec"]["template"]["spec"]
-        pod["containers"][0]["command"] = ["python", "-c", CUSTOMERS]
-        about = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "customers"}}
-        self.kube.apply({**about, "spec": {**pod, "restartPolicy": "Never"}})
+        wait_for("two workers run", lambda: len(self._count(r"(\S+) ready\.")) >= 2, deadline_s=UPGRADE_S)
+        if not self.kube.list("pod", "app=customers"):
+            pod = self.kube.get("deployment", WORKER)["spec"]["template"]["spec"]
+            pod["containers"][0]["command"] = ["python", "-c", CUSTOMERS]
+            about = {"name": "customers", "labels": {"app": "customers"}}
+            pod["restartPolicy"] = "Never"
+            self.kube.apply({"apiVersion": "v1", "kind": "Pod", "metadata": about, "spec": pod})
         self._await_traffic()
 
     def deploy_workers(self) -> None:
-        before = {pod["metadata"]["name"] for pod in self._workers()}
-        self.kube.kubectl("rollout", "restart", f"deployment/{WORKER}")
-        wait_for("all workers are new", lambda: not before & self._follow_logs(), deadline_s=UPGRADE_S)
+        """Roll out a release with a periodic task that the old workers do not know."""
+        before, spec = self._follow_logs(), self.kube.get("deployment", WORKER)["spec"]
+        _change_release(spec, WITH_NEW_TASK)
+        with self._exporting("deployment"):
+            self.kube.patch("deployment", WORKER, {"spec": spec})
+            wait_for("all workers are new", lambda: not before & self._follow_logs(), deadline_s=UPGRADE_S)
         self._await_traffic()
+        assert self._count("the added task is due")
+
+    @contextmanager
+    def _exporting(self, name: str) -> Iterator[None]:
+        """Start the long task before a block, and wait for its end afterwards."""
+        task = self._run_celery("call", "shop.tasks.export_orders", f'--args=["{name}"]').strip()
+        wait_for("the export starts", lambda: bool(self._count(f"exporting {name}")), deadline_s=SETTLED_S)
+        yield
+        wait_for("the export ends", lambda: bool(self._count(rf"{task}\] succeeded")), deadline_s=UPGRADE_S)
+
+    def _run_celery(self, *words: str) -> str:
+        return self.kube.kubectl("exec", "customers", "--container=worker", "--", "celery", "--app=shop", *words)
 
     def restart_members(self) -> None:
+        self._roll_members({"podTemplate": {"env": [{"name": "RESTARTED", "value": "1"}]}})
+
+    def _roll_members(self, change: Json) -> None:
         before = set(self.life.uids().values())
-        self.life.patch({"podTemplate": {"env": [{"name": "RESTARTED", "value": "1"}]}})
+        self.life.patch(change)
         wait_for("all members are new", lambda: not before & set(self.life.uids().values()), deadline_s=UPGRADE_S)
         self.life.settle(3)
         self._await_traffic()
@@ -81,13 +138,18 @@ class Shop:
         )
         charged, tasks = self._count(r"charging order (\d+)"), self._count(r"Task (\S+) (?:succeeded|raised)")
         due = self._count(r"are unpaid at (\d+)")
-        for what, runs in {"orders": charged, "tasks": tasks, "occurrences": due}.items():
+        added, exports = self._count(r"added task is due at (\d+)"), self._count(r"exporting (\w+)")
+        counts = {"orders": charged, "tasks": tasks, "occurrences": due, "new occurrences": added, "exports": exports}
+        for what, runs in counts.items():
             print(f"{len(runs)} {what} ran {runs.total()} times", flush=True)
             assert len(runs) == runs.total(), f"repeated {what}: {[each for each, n in runs.items() if n > 1]}"
         assert charged.keys() == set(orders)
         assert sum("send_invoice" in each for each in tasks) == len(orders)
-        times = sorted(map(int, due))
-        assert times == list(range(times[0], times[-1] + 1, PERIOD_MS)), f"an occurrence is missing: {times}"
+        dead = json.loads(self.life.sybline("queues", "show", "shop-dlq", "--output=json"))["counts"]["ready"]
+        print(f"{dead} dead letters", flush=True)
+        assert not dead
+        for times in (sorted(map(int, each)) for each in (due, added) if each):
+            assert times == list(range(times[0], times[-1] + 1, PERIOD_MS)), f"an occurrence is missing: {times}"
         restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in self._workers()]
         assert restarts == [0, 0], restarts
 
@@ -122,13 +184,22 @@ class Shop:
         return self.kube.kubectl("exec", f"deployment/{WORKER}", "--container=worker", "--", *shell).split()
 
 
+def _change_release(deployment: Json, change: str) -> Json:
+    """Let the workers of a Deployment's spec run `change` first, and return their container."""
+    (worker,) = deployment["template"]["spec"]["containers"]
+    worker["command"][:2] = ["python", "-c", RELEASE.format(change)]
+    return worker
+
+
 def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
     arguments = build_parser(__doc__).parse_args()
     with ExitStack() as stack:
         life, _, _ = stack.enter_context(operated_namespaces(arguments.image))
         shop = Shop(replace(life, name="shop"), Path(stack.enter_context(tempfile.TemporaryDirectory())), stack)
+        life.kube.kubectl("label", "namespace", life.kube.namespace, *map("=".join, ENFORCED.items()))
         steps = {
+            "upgrade from the last release": shop.upgrade,
             "install": shop.install,
             "deploy the workers": shop.deploy_workers,
             "restart the members": shop.restart_members,

@@ -1,6 +1,6 @@
 """The README's five commands, run as they are written there: `python -m tests.e2e.readme`, as a part of `make e2e`.
 
-The Kubernetes tutorial follows on the same cluster. It must print what it shows, and open the
+With --long, the Kubernetes tutorial follows on the same cluster. It must print what it shows, and open the
 console. Then operator/install.yaml installs the operator instead of Helm, and is
 removed again, by the commands at its top.
 
@@ -8,6 +8,7 @@ Only the commands that install the plugin, build the images and load them are le
 under the same names. The commands run in a separate namespace, which is the current one of the kubeconfig.
 """
 
+import argparse
 import json
 import os
 import re
@@ -148,6 +149,9 @@ def replace_helm(operator: Kube, here: Kube) -> None:
 
 def main() -> int:
     """Run the commands, check the client's output, and clean up."""
+    parser = argparse.ArgumentParser(prog="python -m tests.e2e.readme", allow_abbrev=False)
+    parser.add_argument("--long", action="store_true", help="also the tutorial and install.yaml")
+    is_long = parser.parse_args().long
     use_or_exit()
     here, operator = Kube(f"sybline-e2e-{secrets.token_hex(3)}"), Kube(OPERATOR_NAMESPACE)
     make_room(operator)
@@ -156,9 +160,12 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, nothing_forbidden(operator.namespace):
             kubeconfig = write_kubeconfig(Path(directory), here.namespace)
             printed = play(kubeconfig)
-            follow_tutorial(kubeconfig)
+            if is_long:
+                follow_tutorial(kubeconfig)
         assert printed.splitlines()[-3:] == MESSAGES, printed
-        replace_helm(operator, here)
+        if is_long:
+            replace_helm(operator, here)
+            print(f"{MANIFEST.name} brings the operator as well, and takes only that away", flush=True)
     except (Failed, AssertionError):
         traceback.print_exc()
         for kube in (here, operator):
@@ -168,7 +175,6 @@ def main() -> int:
         delete_namespace(here)
         uninstall(operator)
     print("the README's five commands lead to a client that publishes and consumes", flush=True)
-    print(f"{MANIFEST.name} brings the operator as well, and takes only that away", flush=True)
     return 0
 
 

@@ -49,3 +49,10 @@ def count_unpaid(self: Task) -> None:
     """Log the number of unpaid orders. Every worker schedules it, and each occurrence runs once."""
     unpaid = Order.objects.filter(is_paid=False).count()
     log.info("%s orders are unpaid at %s", unpaid, self.request.get("x-sybline-due"))
+
+
+@shared_task
+def export_orders(name: str) -> None:
+    """Take three minutes, which a deployment must wait for."""
+    log.info("exporting %s", name)
+    time.sleep(180)

@@ -96,4 +96,4 @@ def _run_worker(life: Life, management: str) -> str:
     return life.kube.kubectl("logs", "worker").strip()
 
 
-SCENARIOS = (Scenario("clients outside and inside", connect_as_documented, core=True),)
+SCENARIOS = (Scenario("clients outside and inside", connect_as_documented),)

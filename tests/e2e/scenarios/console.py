@@ -105,4 +105,4 @@ def ask(port: int, path: str, *, body: bytes | None = None, cookie: str = "") ->
         raise Failed(f"/api/{path}: {error}") from error
 
 
-SCENARIOS = (Scenario("restart the web console", restart_console, core=True),)
+SCENARIOS = (Scenario("restart the web console", restart_console),)

@@ -51,4 +51,4 @@ def make_mistakes(life: Life) -> None:
     assert not can_log_in(access)
 
 
-SCENARIOS = (Scenario("mistakes in resources", make_mistakes, core=True, unnoticed=True),)
+SCENARIOS = (Scenario("mistakes in resources", make_mistakes, unnoticed=True),)

@@ -192,7 +192,7 @@ def _exists(there: Life, kind: str) -> bool:
 
 SCENARIOS = (
     Scenario("operator upgraded", upgrade, unnoticed=True),
-    Scenario("operator uninstalled, installed again", uninstall_operator, core=True, unnoticed=True),
+    Scenario("operator uninstalled, installed again", uninstall_operator, unnoticed=True),
     Scenario("charts/sybline-cluster", install_cluster, unnoticed=True),
     Scenario("PodMonitor and NetworkPolicy", stand_beside, unnoticed=True),
     Scenario("examples/minimal.yaml", lambda life: example(life, "minimal")),

@@ -77,7 +77,7 @@ def _wait_for_words(life: Life, kind: str, words: str) -> None:
 
 
 SCENARIOS = (
-    Scenario("labels on every object", label_everything, core=True, unnoticed=True),
+    Scenario("labels on every object", label_everything, unnoticed=True),
     Scenario("a quota rejects pods", reject_pods_by_quota),
     Scenario("a member runs out of memory", run_out_of_memory),
 )

@@ -128,7 +128,7 @@ def _keep_calling(team: Team, first: Access, stop: threading.Event) -> int:
 
 SCENARIOS = (
     Scenario("a queue, a user and a worker by kubectl apply", run_the_example, core=True, unnoticed=True),
-    Scenario("a virtual host with routing and a policy", declare_a_vhost, core=True, unnoticed=True),
+    Scenario("a virtual host with routing and a policy", declare_a_vhost, unnoticed=True),
     Scenario("drift and conflicts of queues and users", repair_drift, unnoticed=True),
     Scenario("rotate a password", rotate_passwords, unnoticed=True),
 )

@@ -250,7 +250,7 @@ SCENARIOS = (
     Scenario("roll for configuration", roll_for_configuration),
     Scenario("roll for definitions", roll_for_definitions),
     Scenario("roll for another image, and back", roll_for_image),
-    Scenario("an image that does not exist, then mended", bad_image, core=True),
+    Scenario("an image that does not exist, then mended", bad_image),
     Scenario("a configuration that does not start, then mended", bad_configuration),
     Scenario("a restart that waits for approval", approve),
     Scenario("a restart that waits for its window", wait_for_window),

@@ -113,7 +113,7 @@ def mistype_store(life: Life) -> None:
 
 
 SCENARIOS = (
-    Scenario("revert a wrong storage class", mistype_class, core=True, unnoticed=True),
+    Scenario("revert a wrong storage class", mistype_class, unnoticed=True),
     Scenario("revert wrong Secrets", mistype_secrets, unnoticed=True),
     Scenario("revert a wrong issuer", mistype_issuer, unnoticed=True),
     Scenario("revert a wrong bucket", mistype_store, unnoticed=True),

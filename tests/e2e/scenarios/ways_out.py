@@ -121,7 +121,7 @@ def lose_namespace(life: Life) -> None:
 
 
 SCENARIOS = (
-    Scenario("reset the administrator, and hibernate", reset_and_hibernate, core=True),
+    Scenario("reset the administrator, and hibernate", reset_and_hibernate),
     Scenario("change the storage class", change_class),
     Scenario("a namespace lost, its volumes retained", lose_namespace),
 )
