@@ -8,9 +8,11 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 from playwright.async_api import Page, expect
 
+from sybline.service import scans
 from tests.support.amqp import Amqp
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, SYBLINE
 from tests.support.console_scene import fill, move_to
@@ -73,10 +75,11 @@ class Incident:
 
 async def delete_the_flood(page: Page) -> None:
     """Follow the section "Whose backlog is it?" in the console."""
-    await move_to(page, "/queues?name=reports")
     largest = page.get_by_label("Largest groups and jobs").locator("tbody td")
     jobs = ["crm.sync", "302", "shop.send_invoice", "12"]
-    await expect(largest).to_contain_text(["acme", "305", "globex", "7", "initech", "2", *jobs])
+    with patch.object(scans, "CALL_S", HANG_S):  # The page counts for one call, which must cover all on a busy machine.
+        await move_to(page, "/queues?name=reports")
+        await expect(largest).to_contain_text(["acme", "305", "globex", "7", "initech", "2", *jobs])
     await page.get_by_role("link", name="acme", exact=True).click()
     await expect(page.get_by_text("The first 50 that match. There may be more.")).to_be_visible()
     await page.get_by_label("Search messages").press("End")

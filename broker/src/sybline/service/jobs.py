@@ -180,7 +180,9 @@ class MessageContent:
 
     def error(self) -> str:
         """Return the error that the framework has recorded in the message, with its frames, or "" if there is none."""
-        text = self._read(FRAMEWORKS["AMQP"].error) or self._read(self.framework().error)
+        text = self._read(header := FRAMEWORKS["AMQP"].error)
+        if not text and (place := self.framework().error) != header:
+            text = self._read(place)
         if _TRACEBACK not in text:
             return cut_to_bytes(text, limits.NACK_ERROR_BYTES_MAX)
         tracebacks = _list_tracebacks(text)
