@@ -55,29 +55,30 @@ nav:
       - comparison.md
       - stability.md
   - Background jobs:
-      - Run Celery:
+      - Start:
           - celery.md
-          - celery-batches.md
           - celery-from-redis.md
           - jobs.md
-      - Limit it:
+      - Write tasks:
           - tutorials/celery.md
           - flow-control.md
           - unique-jobs.md
+          - periodic-jobs.md
+          - celery-batches.md
       - Test:
           - testing.md
       - Deploy:
           - production.md
           - long-jobs.md
-      - Find and repair jobs:
+          - autoscaling.md
+      - Be on call:
           - on-call.md
           - finding-jobs.md
           - job-page.md
           - job-history.md
+          - job-figures.md
           - retries.md
           - dead-letters.md
-      - Scale workers:
-          - autoscaling.md
   - Queues and messages:
       - queues.md
       - publishing.md
@@ -86,8 +87,6 @@ nav:
       - streams.md
       - ttl.md
       - delayed-messages.md
-      - periodic-jobs.md
-      - job-figures.md
       - overflow.md
       - priorities.md
       - ordering.md

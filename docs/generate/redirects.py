@@ -46,7 +46,8 @@ def _find_place(page: Path, text: str, target: str) -> int:
     if DOCS / name == page:  # The first paragraph of that section.
         patterns = [rf"^#+ {re.escape(title)}\n(?:```.*?```|[^`]|`(?!``))*?^()(?=[\w\[<]|\*\*|`[^`])"]
     else:
-        patterns = [rf"()\[[^][]+\]\({path}{ending}" for ending in (rf"#{anchor}\)", r"\)", "#")]
+        last = rf"#(?!.*\({path}#)"  # A guide ends with its most general link to the reference.
+        patterns = [rf"()\[[^][]+\]\({path}{ending}" for ending in (rf"#{anchor}\)", r"\)", last)]
     for pattern in patterns:
         if found := re.search(pattern, text, re.MULTILINE | re.DOTALL):
             return found.start(1)
