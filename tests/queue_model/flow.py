@@ -133,8 +133,23 @@ class Flow:
             return None
         ready = (each for each in self.messages if self.listed_state(each) == READY)
         wanted = [each for each in ready if each.holder != consumer or each.avoids_until_ms <= now_ms]
+        if self.takes_turns and self.suspects_of(consumer):
+            wanted = [each for each in wanted if self._needs_turn(each) or self.may_join(each, consumer)]
         firsts = [each for each in wanted if not (each.group and self._needs_turn(each)) or self._is_first(each)]
         return min(firsts, key=self._rank, default=None)
+
+    def held_by(self, consumer: bytes) -> list[Message]:
+        return [message for message in self.in_state(LEASED) if message.holder == consumer]
+
+    def suspects_of(self, consumer: bytes) -> list[int]:
+        return [each.suspects_max for each in self.held_by(consumer) if each.suspects_max is not None]
+
+    def may_join(self, message: Message, consumer: bytes) -> bool:
+        """Return whether a consumer may have a message beside those that it has (N-11)."""
+        limits = [*self.suspects_of(consumer), message.suspects_max]
+        if 0 in limits:
+            return not self.held_by(consumer)
+        return message.suspects_max is None or len(limits) <= min(limits)
 
     def _is_first(self, message: Message) -> bool:
         return self._startable(message.group)[0] is message

@@ -118,7 +118,7 @@ class Messages:
         self._renew(leased, command.lease_ms)
         while (message := queue.next_for(consumer, self.now_ms)) is not None:
             amount = min(amount, message.batch_max or amount)
-            if len(leased) >= amount:
+            if len(leased) >= amount or not queue.may_join(message, consumer):
                 break
             queue.deliver(message)
             message.holder, message.avoids_until_ms = consumer, 0
@@ -126,6 +126,8 @@ class Messages:
             message.takes_key &= queue.until(message) == "ack"
             message.is_unchecked = False
             leased.append(message)
+            if not queue.may_join(message, consumer):  # The last suspect that it may have ends the response.
+                break
         if leased:
             queue.lease_checks_ms[consumer] = min(queue.lease_checks_ms.get(consumer, deadline_ms), deadline_ms)
         return leased
@@ -145,6 +147,8 @@ class Messages:
     def fail(self, queue: Queue, message: Message, *, by_client: bool, delay_ms: int = 0) -> None:
         """Count a failed attempt (N-3), and requeue the message after its own delay or a backoff (F-5)."""
         message.failures += 1
+        if by_client:
+            message.was_lost, message.suspects_max = False, None
         if 0 < queue.max_attempts <= message.failures and (by_client or queue.has_target):
             self.dead_letter(queue, message, "delivery_limit")
         else:
@@ -168,6 +172,23 @@ class Messages:
                 0 if queue.is_dlq or self.is_first_version else max(1, count // 10),
             )
             if count == 1 or self.is_first_version:
+                self.fail(queue, message, by_client=False)
+            else:
+                self.requeue(queue, message)
+
+    def lose_consumer(self, queue: Queue, held: list[Message]) -> None:
+        """Only a consumer's sole message has failed. From their second loss on, messages are kept apart (N-11)."""
+        if not (queue.has_target and queue.max_attempts > 0):
+            self.end_leases(queue, held, former=b"")
+            return
+        for message in held:
+            message.holder, message.batch_max = b"", max(1, len(held) // 10)
+            if message.suspects_max == 1 and len(held) > 1:
+                message.suspects_max = 0
+            elif message.was_lost and message.suspects_max != 0:
+                message.suspects_max = max(1, (message.suspects_max or len(held)) // 10)
+            message.was_lost = True
+            if len(held) == 1:
                 self.fail(queue, message, by_client=False)
             else:
                 self.requeue(queue, message)
@@ -262,7 +283,7 @@ class Messages:
         return True
 
     def watch(self, queue: Queue) -> None:
-        if not queue.options.keeps_routing_keys and len(queue.line()) < len(queue.parked):
+        if not queue.options.keeps_routing_keys and any(each.lane is not None for each in queue.parked):
             raise UnspecifiedError("the order of parked dead letters whose routing keys no longer count")
         queue.is_stuck = any(
             each.lane is not None or (self._targets(queue, each) is not None and not self._can_move(queue, each))
@@ -288,6 +309,8 @@ class Messages:
 
     def _targets(self, queue: Queue, message: Message | None) -> list[Queue] | None:
         """Return the queues of a dead letter's route, or None if its routing key is unknown."""
+        if message is not None and message.owed:
+            return [each for each in message.owed if each in self.queues.values()]
         if queue.own_dlq is not None:
             return [queue.own_dlq]
         if not queue.options.routes_dead_letters:
@@ -298,32 +321,36 @@ class Messages:
         return self.route(exchange, key) or ([self.queues[key]] if not exchange and key in self.queues else [])
 
     def _takers(self, queue: Queue, message: Message, letter: Message) -> list[Queue] | None:
-        """Return the queues that take a dead letter, or None if it has to wait (D-8, D-9)."""
-        routed = self._targets(queue, message)
+        """Return the queues that take a dead letter, or None if it has to wait (D-8, D-9, D-12)."""
+        routed, message.awaited = self._targets(queue, message), frozenset()
         if not routed:
             may_drop = routed is not None and queue.options.drop_unroutable_dead_letters and queue.has_target
-            return [] if may_drop else None
+            return [] if may_drop or message.owed else None
         targets = [target for target in routed if not _is_cycle(letter, target) or target is queue.own_dlq]
         targets = [target for target in targets if not self._is_duplicate(letter, target)]
-        takers = [target for target in targets if target is queue or self._takes(target, letter)]
-        may_miss = bool(takers) and all(each in takers or each.options.skips_dead_letters_when_full for each in targets)
-        if targets and not may_miss:
-            if any(self._is_duplicate(letter, each) for each in routed):
-                raise UnspecifiedError("when a parked message notices that its key has become free in another target")
+        aside = [each for each in takewhile(lambda each: each is not message, queue.parked) if each.lane is not None]
+        fitting = [target for target in targets if target is queue or self._takes(target, letter)]
+        takers = [t for t in fitting if t is queue or not any(t.name in each.awaited for each in aside)]
+        skipped = [
+            t for t in targets if t not in fitting and t.options.skips_dead_letters_when_full and not message.owed
+        ]
+        if is_split := len(takers + skipped) < len(targets):
+            takers = [each for each in takers if each is not queue]
+        is_done_with_one = any(self._is_duplicate(letter, t) for t in routed) or len(routed) < len(message.owed or ())
+        if targets and not takers and is_done_with_one and not is_split:
+            raise UnspecifiedError("when a parked message notices that its key has become free in another target")
+        is_behind = not message.owed and any(each.lane == queue.letter_key(message) and not each.owed for each in aside)
+        if is_behind or (targets and not takers and not is_done_with_one):
             message.awaited = frozenset(each.name for each in targets if each not in takers)
             return None
-        aside = [each for each in takewhile(lambda each: each is not message, queue.parked) if each.lane is not None]
-        if any(each.lane == queue.letter_key(message) for each in aside):
-            return None
-        if any(target.name in each.awaited for each in aside for target in takers):
-            raise UnspecifiedError("which of its full queues an earlier dead letter has reserved")
+        message.awaited = frozenset(each.name for each in targets if each not in takers + skipped)
         return takers
 
     def _is_duplicate(self, letter: Message, target: Queue) -> bool:
         return letter.is_unchecked and not _is_cycle(letter, target) and target.is_duplicate(letter, self.timer_ms)
 
     def _move(self, queue: Queue, message: Message, reason: str) -> bool:
-        """Dead-letter a message to all queues of its route or to none, and return whether it has left."""
+        """Dead-letter a message to the queues of its route that have room, and return whether that has changed it."""
         letter = _letter(queue, message, reason)
         if queue.own_dlq is not None:
             return self.move_in(queue, message, queue.own_dlq, letter)
@@ -340,7 +367,9 @@ class Messages:
         dropping = [target for target in routed if self._is_duplicate(letter, target)]
         for target in dropping:
             target.duplicates += 1
-        if takers:
+        if message.awaited:
+            self._keep_for_full_targets(queue, message, reason, [t for t in routed if t.name in message.awaited])
+        elif takers:
             queue.leave(message)
         elif dropping:
             self.remove(queue, message, "duplicate")
@@ -349,6 +378,13 @@ class Messages:
         for target in takers:
             self._store_moved(target, replace(letter))
         return True
+
+    def _keep_for_full_targets(self, queue: Queue, message: Message, reason: str, owed: list[Queue]) -> None:
+        if message.state != PARKED:
+            self._park(queue, message, reason)
+        message.owed, message.awaited = owed, frozenset(each.name for each in owed)
+        message.lane = queue.letter_key(message) if message.lane is None else message.lane
+        queue.is_stuck = True
 
     def move_in(self, source: Queue, message: Message, target: Queue, moved: Message) -> bool:
         """Move a message to its only target, which never skips it, and does not hold its id twice (P-6)."""

@@ -363,7 +363,7 @@ class Model(Messages):
             queue.lease_checks_ms.pop(command.caller.consumer, None)
             held = queue.held_by(command.caller.consumer)
             if command.is_broken:
-                self.end_leases(queue, held, former=b"")
+                self.lose_consumer(queue, held)
                 continue
             for message in held:
                 message.holder, message.batch_max = b"", 0

@@ -66,10 +66,8 @@ class Queue(Flow):
 
     def firsts(self) -> list[Message]:
         """Return the first parked message of each lane and of the line, the oldest first."""
-        return [message for message in self.parked if self.line(message.lane)[0] is message]
-
-    def held_by(self, consumer: bytes) -> list[Message]:
-        return [message for message in self.in_state(LEASED) if message.holder == consumer]
+        firsts = {(each.lane, *(each.owed or ())): each for each in reversed(self.parked)}
+        return [message for message in self.parked if message in firsts.values()]
 
     def counted(self) -> list[Message]:
         """Return the messages that count toward the limits (Q-2)."""

@@ -119,6 +119,8 @@ class Sequence:
     def _weigh_steps(self) -> dict[Any, float]:
         weights = {self.publish: 5, self.consume: 10, self.pass_time: 5, self.fail_again_and_again: 1}
         weights |= {self.declare: 1, self.purge_or_redrive: 2, self.close_session: 1}
+        if self.focus != FIRST:
+            weights |= {self.die_again_and_again: 1}
         if self.focus != FLOW:
             weights |= {self.delete_or_bind: 1.5}
         if self.focus in (PLAIN, DELIVERY):
@@ -271,7 +273,8 @@ class Sequence:
         marks, key = replace(random_marks(rng, 0), delay_ms=rng.choice((1, 1_000)), deliver_at_ms=0), rng.choice("ab")
         sent = frame(self.root, *[(key, b"12")] * rng.randint(1, 3), exchanges=(LATER,), delivery_options=(marks,))
         self._apply(_with_unique_keys(rng, sent) if rng.random() < 0.5 else sent)
-        self._apply(c.AddBinding(self.root, LATER, key, rng.choice(QUEUES)))
+        for name in rng.sample(QUEUES, rng.randint(1, 3)):
+            self._apply(c.AddBinding(self.root, LATER, key, name))
         if ids := ranges_of(each.id for each in self.model.queues[HELD].messages if rng.random() < 0.1):
             self._apply(rng.choice((c.RunNow(self.root, HELD, ids), c.Purge(self.root, HELD, False, ids))))
 
@@ -364,6 +367,13 @@ class Sequence:
                 self._apply(c.Nack(caller, name, ranges_of(each.id for each in held if each.id), True))
             self.comparison.pass_time(1_200)
             self._tick()
+
+    def die_again_and_again(self, rng: Random) -> None:
+        at, name = rng.randrange(len(self.consumers)), self._queue(rng)
+        for _ in range(rng.randint(2, 4)):
+            self._reconnect(self.consumers[at], is_broken=True)
+            fetch = c.LeaseMessages(self.consumers[at], name, rng.choice((1, 3, 30)), limits.MIB, 2_000)
+            self._apply(c.ConsumerBatch((fetch,) * 3))
 
     def requeue_into_a_full_queue(self, rng: Random) -> None:
         """If its limits exclude unacked messages, the last publishes find the queue above them (Q-2)."""

@@ -137,7 +137,7 @@ class Consumer:
         self._lease_max = BATCH_WEIGHT_MAX  # Messages that make about that many ranges, judging by the last lease.
         self._pace = _ProcessingRateEstimate(clock)
         self._has_asked = False
-        self._is_paused = False  # Its last lease command was not applied.
+        self._pause: asyncio.TimerHandle | None = None  # It asks for no lease until this fires, or an ack commits.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
         self._is_sending = False  # The bytes of the last lease are not yet deducted from the byte credit.
         # Acks and nacks:
@@ -272,7 +272,7 @@ class Consumer:
 
     def wants_more(self) -> bool:
         """Return whether another lease command may be proposed now."""
-        if self.credit <= self._reserved or self._leases or self._is_paused or self.is_withheld or not self._is_leasing:
+        if self.credit <= self._reserved or self._leases or self._pause or self.is_withheld or not self._is_leasing:
             return False
         # The remaining byte credit is known only after the last lease has been sent.
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
@@ -306,11 +306,12 @@ class Consumer:
                 self.unacked += messages
                 self._has_session = True
                 self._leases.append(outcome.deliveries)
+            elif self._machine().has_suspects(self.key):  # Asking again at once would fill the log (N-11).
+                self._pause_leasing()
             else:
                 self.schedule_if_ready()
         elif isinstance(outcome, NoLeader | Overloaded):
-            self._is_paused = True
-            asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
+            self._pause_leasing()
         elif type(outcome) is Rejected and outcome.reason is Reason.FETCH_NOT_ALLOWED:
             self.drain()  # It has lost its subscription. The client's next consumer subscribes again.
         else:
@@ -319,9 +320,14 @@ class Consumer:
         if type(outcome) is not Leased or outcome.deliveries or self.is_draining:
             self._on_change()
 
+    def _pause_leasing(self) -> None:
+        self._pause = self._pause or asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
+
     def _resume_leasing(self) -> None:
-        self._is_paused = False
-        self.schedule_if_ready()
+        if self._pause is not None:
+            self._pause.cancel()
+            self._pause = None
+            self.schedule_if_ready()
 
     def check_access(self) -> bool:
         """Return whether the client's session is valid and may consume. If not, drain the consumer."""
@@ -394,6 +400,7 @@ class Consumer:
             if type(outcome) is AckResult and outcome.failed:
                 self.too_late += sum(each.count for each in self._machine().without_deleted(self.key, outcome.failed))
             settlement.pending -= 1
+            self._resume_leasing()
             settlements = self._settlements
             while settlements and not settlements[0].pending:
                 done = settlements.popleft()

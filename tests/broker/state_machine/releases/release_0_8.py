@@ -29,3 +29,24 @@ def mailbox_pattern_is_an_ordinary_name(log):
     log.queue("a.celery.pidbox")
     log.do(c.CreateRole(log.root, "worker", "{}", (c.Permission("DeleteQueue", ("*.celery.pidbox",), ()),)))
     assert isinstance(log.apply(c.DeleteQueue(log.user("ann", "worker"), "a.celery.pidbox")), Rejected)
+
+
+@before("SUSPECTS")
+def lost_consumer_fails_each_message_that_it_got_separately(log):
+    log.queue("q", attempts=1, dlq=True)
+    log.publish("q", 2)
+    worker = log.session("worker")
+    for lease_ms in (1_000, 2_000):
+        log.fetch(worker, "q", 1, lease_ms=lease_ms)
+    log.do(c.CloseSession(worker, is_broken=True))
+    assert len(log.ids("q-dlq")) == 2
+
+
+@before("SPLIT_ROUTES")
+def full_queue_keeps_a_dead_letter_from_its_other_targets(log):
+    log.queue("full", "failed", size=1)
+    log.queue("healthy", "failed")
+    log.queue("q", dead_letter_routing_key="failed")
+    log.publish("q", 2)
+    log.reject_all("q")
+    assert len(log.ids("healthy")) == 1

@@ -23,6 +23,7 @@ from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.schedule_table import decode_rows, new_table
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
+from sybline.state_machine.queues.structures.suspects import Suspects
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin, RoundRobinPages
 from sybline.state_machine.queues.structures.unique_keys import UniqueKeysPages
@@ -95,6 +96,7 @@ class QueuePage(Stored, frozen=True):
     schedules: _PageNumbers = b""
     default_history_ms: int = 0
     coverage: HistoryCoverage | None = None
+    suspects: tuple[_PageNumbers, ...] = ()
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -107,6 +109,7 @@ class QueuePage(Stored, frozen=True):
         **dict.fromkeys(("throttle", "turns"), versions.FLOW_CONTROL),
         "deleted": versions.ACKS_OF_DELETED,
         "errors": versions.ERROR_TEXTS,
+        "suspects": versions.SUSPECTS,
         "unique": versions.UNIQUE_JOBS,
         "unique_rules": versions.OWN_UNIQUE_RULES,
         "group_limits": versions.GROUP_LIMITS,
@@ -174,6 +177,7 @@ class PagedQueue(Queue):
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
+            suspects=tuple(each.add_to_checkpoint(capture) for each in self.suspects.tables) if self.suspects else (),
             error_trimming=None if self.errors is None else self.errors.trimming,
             unique=None if self.unique is None else self.unique.add_to_checkpoint(capture),
             unique_rules=() if self.unique is None else self.unique.add_rules_to_checkpoint(capture),
@@ -245,7 +249,11 @@ class PagedQueue(Queue):
 
     def _load_side_tables(self, saved: QueuePage, reader: PageReader) -> None:
         """Load the tables, and note their pages, which a checkpoint keeps while nothing changes."""
-        columns = [*saved.marked, *saved.errors, saved.schedules]
+        columns = [*saved.marked, *saved.errors, *saved.suspects, saved.schedules]
+        if saved.suspects:
+            self.suspects = Suspects(self)
+            for table, pages in zip(self.suspects.tables, saved.suspects, strict=True):
+                table.load_pages(pages, reader)
         if saved.schedules:
             self.schedules = new_table()
             self.schedules.load(saved.schedules, reader, decode_rows)
@@ -324,6 +332,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *filter(None, (queue.default_history_ms, queue.coverage)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
+        *(map(expand, queue.suspects.tables) if queue.suspects else ()),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),
     )

@@ -18,6 +18,7 @@ from sybline.state_machine.queues.structures.marks import MessageAttributeTables
 from sybline.state_machine.queues.structures.messages import SIDE_TABLE_SLOTS
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.states import LEASED, PARKED, READY
+from sybline.state_machine.queues.structures.suspects import Suspects
 from sybline.state_machine.queues.structures.unique_keys import UniqueKeys
 from sybline.state_machine.state import State
 
@@ -78,6 +79,27 @@ class _Errors(SideTable[ErrorTexts]):
 
     def list_keys(self, table: ErrorTexts) -> Iterable[int]:
         return table.keys()
+
+
+class _Suspects(SideTable[Suspects]):
+    def on_move(self, queue: Queue, table: Suspects, spans: Sequence[MessageRange], to: str) -> None:
+        """A suspect stays one until a worker acks, nacks or rejects it (N-11)."""
+
+    def on_remove(self, queue: Queue, table: Suspects, key: int, end: int) -> None:
+        table.forget(key, end)
+        queue.suspects = table or None
+
+    def on_clear(self, queue: Queue, table: Suspects, kept: list[tuple[int, int]]) -> None:
+        table.keep_only(kept)
+
+    def copy_rows(self, table: Suspects, key: int, end: int, why: Transfer) -> None:
+        """A message starts afresh in its next queue."""
+
+    def may_have_scheduled_rows(self, table: Suspects) -> bool:
+        return False
+
+    def list_keys(self, table: Suspects) -> Iterable[int]:
+        return (key for rows in table.tables for row in rows for key in (row.key, row.end - 1))
 
 
 class _UniqueKeys(SideTable[UniqueKeys]):
@@ -158,7 +180,12 @@ class _Attributes(SideTable[MessageAttributeTables]):
         return (key for row in rows for key in (row[0], row[0] + row[1] - 1))
 
 
-_TABLES: Final[dict[str, SideTable[Any]]] = {"errors": _Errors(), "unique": _UniqueKeys(), "marked": _Attributes()}
+_TABLES: Final[dict[str, SideTable[Any]]] = {
+    "errors": _Errors(),
+    "suspects": _Suspects(),
+    "unique": _UniqueKeys(),
+    "marked": _Attributes(),
+}
 assert tuple(_TABLES) == SIDE_TABLE_SLOTS, "each side table needs its rules"
 _RULES: Final = tuple(_TABLES.values())
 # Every lease and ack compares these two first, which spares a plain queue all calls.

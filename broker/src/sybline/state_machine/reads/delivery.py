@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
-from sybline.state_machine.queues.leases import renewal, requeuing, subscriptions
+from sybline.state_machine.queues.leases import isolation, renewal, requeuing, subscriptions
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
 from sybline.state_machine.replies import AckFailure, Delivery, Reason
@@ -67,6 +67,11 @@ class DeliveryReads:
         if now_ms is None or not found.ready:
             return found.ready > 0
         return not all(span.is_withheld_from(consumer, now_ms) for span in found.ready_in_order())
+
+    def has_suspects(self, queue: QueueKey) -> bool:
+        """Return whether a lease command may get nothing although messages are ready (N-11)."""
+        found = self._state.queues.get(queue)
+        return found is not None and isolation.has_suspects(found)
 
     def ready_messages(self, queue: QueueKey) -> int | None:
         """Return how many messages are deliverable, ignoring pause, rate limit and `max_unacked`.

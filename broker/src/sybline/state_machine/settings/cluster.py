@@ -63,6 +63,8 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
             policy_admin.mark_all_stale(state)
         if state.version < versions.DEAD_LETTER_LANES <= command.version:
             state.waits.wake(wait_lists.ROUTES)
+        if state.version < versions.SPLIT_ROUTES <= command.version:
+            state.waits.wake(wait_lists.ROUTES)
         if state.version < versions.RETAINED_HEADERS <= command.version:
             retention.begin_counting_headers(state)
         state.set_version(command.version)

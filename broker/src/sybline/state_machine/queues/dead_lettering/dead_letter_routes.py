@@ -19,7 +19,7 @@ _UNREAD: Final = LaneRoute()
 
 def _routing_data_from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
     """Return a waiting dead letter's (routing key, headers) as read from the log. Each is None if unknown."""
-    return queue.found_keys.get(key) or queue.parked.route_of(key) or _UNREAD
+    return queue.found_keys.get(key) or (queue.parked.route_of(key) or _UNREAD)[:2]
 
 
 def is_routed_by_cc(queue: Queue, key: int) -> bool:
@@ -90,6 +90,8 @@ def routing_cost(state: State, queue: Queue, key: int) -> int:
 
 def target_queues(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
     """Return the queues that a dead letter would be routed to now, or None if that needs data from the log."""
+    if owed := queue.parked.owed_to(key):
+        return [state.numbers[each] for each in owed if each in state.numbers]
     if queue.dead_letters is not None:
         return (queue.dead_letters,)
     if not queue.options.routes_dead_letters:

@@ -5,15 +5,15 @@ These functions mutate the state while a command is applied, and cannot fail.
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.queues import removal, side_tables, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
-from sybline.state_machine.queues.dead_lettering.deaths import DUE, EXPIRED, DeadLetterInfo, add_death
-from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
+from sybline.state_machine.queues.dead_lettering.deaths import DUE, DeadLetterInfo, add_death
+from sybline.state_machine.queues.dead_lettering.move_plans import MovePlan, plan_move
+from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.structures.marks import UNMARKED, MessageAttributes
@@ -25,32 +25,6 @@ from sybline.state_machine.streams import retention
 # A dead letter with a costly route counts as several moves, so that an entry routes no longer than a frame (R-7).
 _STEPS_PER_MOVE: Final = limits.FRAME_ROUTE_STEPS_MAX // limits.MOVES_PER_COMMAND_MAX
 PLANNED_PER_MOVE: Final = 10  # Looking at this many targets, routing steps or keys takes as long as one move.
-_AWAITED_TARGETS_MAX: Final = 8  # If any of several full queues would do, a dead letter waits for this many.
-
-
-class _MovePlan(NamedTuple):
-    """The planned outcome of moving a dead letter now."""
-
-    waits_for: Causes = ()  # It is empty if the message can leave.
-    takers: tuple[Queue, ...] = ()
-    skippers: tuple[Queue, ...] = ()
-    has_route: bool = True
-    rule: UniqueRule | None = None  # See `uniqueness.carried_rule`.
-    duplicate_in: tuple[Queue, ...] = ()
-
-    @property
-    def drop_reason(self) -> str:
-        """Why the message is removed if no queue takes it."""
-        if self.duplicate_in:
-            return uniqueness.DUPLICATE
-        return removal.CYCLE if self.has_route else removal.UNROUTABLE
-
-    def count_misses(self) -> None:
-        """Count the message in the queues of its route that do not store it."""
-        for target in self.skippers:
-            add_count(target.counters.refused, overflow.SKIPPED, 1)
-        for target in self.duplicate_in:
-            add_count(target.counters.refused, uniqueness.DUPLICATE, 1)
 
 
 def remaining_dead_letter_budget(state: State, queue: Queue) -> int:
@@ -72,11 +46,11 @@ def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
     """
     span = first.span
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
-    if queue.dead_letters is not None:
+    if queue.dead_letters is not None and not queue.parked.owed_to(span.key):
         return (
             () if overflow.accepts_dead_letter(state, queue.dead_letters, size_bytes) else (queue.dead_letters.number,)
         )
-    return _plan_move(
+    return plan_move(
         state, queue, span.key, size_bytes, _dead_letter_info(state, queue, span, span.key, first.reason)
     ).waits_for
 
@@ -103,10 +77,10 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
 def move_dead_letters(
     state: State, queue: Queue, span: MessageRange, reason: str, messages: int, *, is_parked: bool = False
 ) -> int:
-    """Dead-letter up to `messages` from the front of a range, and return how many have left the queue."""
+    """Dead-letter up to `messages` from the front of a range, and return how many have left their place."""
     target = queue.dead_letters
     moved = 0
-    if target is None:
+    if target is None or queue.parked.owed_to(span.key):
         for key in range(span.key, span.key + messages):
             if not (
                 remaining_dead_letter_budget(state, queue)
@@ -132,12 +106,14 @@ def move_dead_letters(
 def _route_dead_letter(
     state: State, queue: Queue, span: MessageRange, key: int, reason: str, *, is_parked: bool
 ) -> bool:
-    """Dead-letter one message to all queues of its route or to none, and return whether it has left the queue."""
+    """Dead-letter one message, and return whether it has left the queue, or has entered the lane for full targets."""
     dead_letter_info, size_bytes = (
         _dead_letter_info(state, queue, span, key, reason),
         queue.body_bytes(key, 1, span.size_bytes),
     )
-    plan = _plan_move(state, queue, key, size_bytes, dead_letter_info)
+    plan = plan_move(state, queue, key, size_bytes, dead_letter_info)
+    if plan.rest is not None and not is_parked:  # The caller parks it, and tries again.
+        return False
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
@@ -148,14 +124,10 @@ def _route_dead_letter(
         arrivals.append(partial(uniqueness.admit_carried, plan.rule))
     if state.streams and any(map(retention.counts_all_headers, plan.takers)):
         measured = marks._replace(header_bytes=dead_letter_routes.header_size(queue, key))
-    if is_parked:
-        queue.take_parked(key, 1)
-    message = MessageRange(key, 1, span.size_bytes, 0)
-    if plan.takers:  # It leaves first, because the queue may be its own target.
-        removal.remove(state, queue, message, reason, plan.takers[0].name)
-    else:
-        removal.remove(state, queue, message, plan.drop_reason)
-    state.moved_dead_letters += max(1, len(plan.takers + plan.skippers + plan.duplicate_in), steps // _STEPS_PER_MOVE)
+    # It leaves first, because the queue may be its own target.
+    _leave_place(state, queue, MessageRange(key, 1, span.size_bytes, 0), reason, plan, is_parked=is_parked)
+    targets = len(plan.takers + plan.skippers + plan.duplicate_in) + len(plan.full)
+    state.moved_dead_letters += max(1, targets, steps // _STEPS_PER_MOVE)
     for target in plan.takers:
         if (
             state.version < versions.SKIPPING_TARGETS_PARK
@@ -173,6 +145,20 @@ def _route_dead_letter(
     return True
 
 
+def _leave_place(
+    state: State, queue: Queue, message: MessageRange, reason: str, plan: MovePlan, *, is_parked: bool
+) -> None:
+    if plan.rest is not None:
+        queue.parked.change_lane(message.key, reason, plan.rest, plan.full)
+        return
+    if is_parked:
+        queue.take_parked(message.key, 1)
+    if plan.takers:
+        removal.remove(state, queue, message, reason, plan.takers[0].name)
+    else:
+        removal.remove(state, queue, message, plan.drop_reason)
+
+
 def _count_as_publish(state: State, target: Queue, position: int, marks: MessageAttributes) -> None:
     """Prepare a queue for a message from a delayed exchange, which is no dead letter there."""
     target.counters.published += 1
@@ -180,57 +166,6 @@ def _count_as_publish(state: State, target: Queue, position: int, marks: Message
     state.count_copies(target.vhost, 1)  # The holding queue has counted it.
     if marks.routing_key is None and target.options.keeps_routing_keys:  # Only the log has its CC keys.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
-
-
-def _plan_move(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _MovePlan:
-    routed = dead_letter_routes.target_queues(state, queue, key)
-    if routed is None:
-        return _MovePlan((ROUTING_KEYS,))
-    if not routed:
-        may_drop = queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters
-        return _MovePlan(() if may_drop else (ROUTES,), has_route=False)
-    takers, skippers, duplicate_in = [], [], []
-    rule = uniqueness.carried_rule(queue, key) if dead_letter_info.reason in (EXPIRED, DUE) else None
-    for each in routed:
-        if dead_letter_info.closes_cycle(each.name):
-            continue
-        if uniqueness.drops_carried(state, each, rule):
-            duplicate_in.append(each)
-        elif each is queue or _accepts(state, each, size_bytes):
-            takers.append(each)
-        elif each.options.skips_dead_letters_when_full:
-            skippers.append(each)
-        else:
-            return _MovePlan((ROUTES, each.number))
-    if skippers and not takers:
-        return _MovePlan((ROUTES, *[each.number for each in skippers[:_AWAITED_TARGETS_MAX]]))
-    causes = _events_awaited_to_keep_order(state, queue, key, takers)
-    if not causes and state.streams and dead_letter_routes.awaits_header_size(queue, key, takers):
-        causes = (ROUTING_KEYS,)
-    return _MovePlan(causes, tuple(takers), tuple(skippers), rule=rule, duplicate_in=tuple(duplicate_in))
-
-
-def _events_awaited_to_keep_order(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
-    """Return the events that a dead letter must wait for so that it does not overtake earlier ones (D-11)."""
-    lanes = queue.parked.lanes
-    if lanes is None or queue.parked.route_of(key) is not None:
-        return ()
-    route = dead_letter_routes.route_fifo_key(state, queue, key)
-    if route is None or not lanes.has_room(route):
-        return ()
-    if lanes.first(route) is not None:
-        return (ROUTES,)
-    if awaited := next((each.number for each in takers if lanes.awaits(each.number)), None):
-        return ROUTES, awaited
-    # Only a retry shows whether a lane with other headers, or with a key that is now replaced, leads the same way.
-    may_share = route.headers is not None or route.routing_key is None
-    return (ROUTES, TICK) if may_share and (lanes.is_retrying_all or ROUTES in state.waits.woken) else ()
-
-
-def _accepts(state: State, target: Queue, size_bytes: int) -> bool:
-    if state.version < versions.SKIPPING_TARGETS_PARK:  # A full queue that skips accepts the dead letter, and loses it.
-        return overflow.can_accept(state, target, overflow.Load(1, size_bytes, size_bytes))
-    return overflow.accepts_dead_letter(state, target, size_bytes)
 
 
 def move_to_target(

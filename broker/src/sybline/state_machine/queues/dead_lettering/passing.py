@@ -11,7 +11,7 @@ from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import route_fifo_key
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, ROUTING_KEYS, TICK, Causes
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.lanes import LaneRoute
+from sybline.state_machine.queues.structures.lanes import LaneRoute, SplitRoute
 from sybline.state_machine.queues.structures.parking import ParkedRange
 from sybline.state_machine.state import State
 
@@ -63,7 +63,9 @@ def retry_due_route_fifos(state: State, queue: Queue, budget: int) -> int:
                 break  # This entry has no keys left.
             used += moved
             continue
-        if ROUTING_KEYS in causes or (route.routing_key is None and queue.options.keeps_routing_keys):
+        if isinstance(route, SplitRoute):
+            lanes.mark_still_blocked(route, causes)
+        elif ROUTING_KEYS in causes or (route.routing_key is None and queue.options.keeps_routing_keys):
             # Routes now depend on more than the lane was formed by, so the line sorts its messages again.
             queue.parked.add(ParkedRange(queue.parked.take(span.key, span.count), first.reason))
         else:

@@ -1,16 +1,14 @@
 """Ends leases at their deadline or with their session (L-4, S-4, S-5). `requeuing` then handles their messages."""
 
 from operator import itemgetter
-from typing import Final
 
 from sybline.state_machine import versions
-from sybline.state_machine.queues.leases import requeuing
+from sybline.state_machine.queues import error_budget
+from sybline.state_machine.queues.leases import isolation, requeuing
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
-
-_SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in batches of a tenth of their number.
 
 
 def ensure_lease_record(state: State, queue: Queue, consumer: bytes, deadline_ms: int) -> ConsumerLeases:
@@ -47,7 +45,9 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     for number in sorted(state.holders.get(consumer, ())):
         queue = state.numbers[number]
         holding = queue.holdings[consumer]
-        if counted:
+        if counted and _isolates_suspects(state, queue):
+            used += _release_suspects(state, queue, holding, budget - used)
+        elif counted:
             leases = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items()]
             used += _fail_unacked(state, queue, holding, leases, budget - used, former=b"")[0]
         else:
@@ -61,6 +61,31 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
         if holding.deadlines:
             return used
         state.drop_lease_record(queue, consumer)
+    return used
+
+
+def _isolates_suspects(state: State, queue: Queue) -> bool:
+    """Only where lost consumers can make a dead letter of a message is it worth holding any back."""
+    has_limit = queue.has_dead_letter_target and requeuing.delivery_limit(state, queue) is not None
+    return has_limit and state.version >= versions.SUSPECTS
+
+
+def _release_suspects(state: State, queue: Queue, holding: ConsumerLeases, budget: int) -> int:
+    """End the leases of a lost consumer, and return the work done. Only its sole message has failed (N-11)."""
+    used, together = 0, holding.messages
+    batch_max = _max_redelivery_batch(state, queue, together)
+    for span in queue.leased_ranges(holding):
+        if used >= budget and (together == 1 or holding.messages > 1):  # A last one would seem alone to the next tick.
+            break
+        used += 1
+        queue.end_lease(span)
+        span.holder = b""
+        isolation.note_loss(queue, span, together)
+        if together == 1:
+            error_budget.set_error(state, queue, span.key, 1, isolation.WORKER_LOST)
+            requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
+        else:
+            requeuing.requeue(state, queue, span, batch_max=batch_max)
     return used
 
 
@@ -138,7 +163,7 @@ def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
     """
     if state.version < versions.SHARED_FAILURES or queue.dead_letter_of:
         return 0
-    return max(1, unacked // _SMALLER_GROUPS)
+    return max(1, unacked // isolation.SMALLER_GROUPS)
 
 
 def _limit_to_budget(state: State, queue: Queue, span: MessageRange, budget: int) -> int:

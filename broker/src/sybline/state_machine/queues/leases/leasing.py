@@ -11,7 +11,7 @@ from sybline.state_machine.commands import Caller, LeaseMessages, ResumeConsumer
 from sybline.state_machine.meta import Decision
 from sybline.state_machine.queues import side_tables, ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
-from sybline.state_machine.queues.leases import subscriptions
+from sybline.state_machine.queues.leases import isolation, subscriptions
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.leases.lease_expiry import ensure_lease_record
 from sybline.state_machine.queues.leases.renewal import renewed_deadline_ms
@@ -84,7 +84,7 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     holding = queue.holdings.get(caller.consumer)
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
-    plan = _plan_leases(state.now_ms, queue, command, is_repeated=is_repeated)
+    plan = _plan_leases(state, queue, command, is_repeated=is_repeated)
     if not (plan.renewed or plan.ready or plan.fresh or plan.for_turns):
         return Leased(())
     if holding is None:
@@ -94,8 +94,8 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 
-def _plan_leases(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: bool) -> _LeasePlan:
-    plan = _LeasePlan()
+def _plan_leases(state: State, queue: Queue, command: LeaseMessages, *, is_repeated: bool) -> _LeasePlan:
+    plan, now_ms = _LeasePlan(), state.now_ms
     capacity = ResponseCapacity(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
     consumer = command.caller.consumer
     holding = queue.holdings.get(consumer)
@@ -103,6 +103,10 @@ def _plan_leases(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeat
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.limit_messages(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
+    if queue.suspects is not None and isolation.has_suspects(queue):
+        capacity.suspects = isolation.SuspectAllowance(state, queue, consumer, command.login)
+        if capacity.suspects.allows_nothing:
+            return plan
     if queue.throttle is not None:
         capacity.limit_messages(queue.throttle.allowed_deliveries(queue.options, queue.leased.messages, now_ms))
         if queue.turns is not None:

@@ -58,6 +58,8 @@ def handle_failed_attempt(
     """
     queue.counters.returned += span.count
     span.clear_lease(batch_max)
+    if by_client and queue.suspects is not None:  # Their worker has survived them (N-11).
+        queue.suspects.forget(span.key, span.end)
     span.failures = min(span.failures + 1, ATTEMPTS_MAX)
     span.last_failed_ms = state.now_ms
     span.first_failed_ms = span.first_failed_ms or state.now_ms

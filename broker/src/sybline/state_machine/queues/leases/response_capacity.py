@@ -9,6 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine.metadata.sizes import OWN_SIZES
+from sybline.state_machine.queues.leases.isolation import SuspectAllowance
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 
@@ -32,12 +33,13 @@ def _varint_bytes(value: int) -> int:
 class ResponseCapacity:
     """The room left in a response. A message that is larger than a whole response is sent alone."""
 
-    __slots__ = ("bytes", "is_full", "messages", "taken")
+    __slots__ = ("bytes", "is_full", "messages", "suspects", "taken")
 
     def __init__(self, messages: int, response_bytes: int) -> None:
         self.messages = messages
         self.bytes = response_bytes  # It is negative after an oversized message.
         self.taken = 0
+        self.suspects: SuspectAllowance | None = None
         self.is_full = messages <= 0
 
     def take(self, count: int, size_bytes: int) -> int:
@@ -76,14 +78,20 @@ def add_range_to_plan(
     into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: ResponseCapacity
 ) -> None:
     """Add as many messages of a range to the lease plan as fit into the response."""
-    if span.size_bytes < OWN_SIZES:
-        fits = capacity.take(span.count, span.size_bytes)
+    suspects = capacity.suspects
+    count = span.count if suspects is None else suspects.count_allowed(span)
+    if not count:
+        fits = 0
+    elif span.size_bytes < OWN_SIZES:
+        fits = capacity.take(count, span.size_bytes)
     else:
-        fits = capacity.take_mixed_sizes(
-            span.count, queue.own_sizes.sizes_of(span.key, min(span.count, capacity.messages))
-        )
+        fits = capacity.take_mixed_sizes(count, queue.own_sizes.sizes_of(span.key, min(count, capacity.messages)))
     if fits:
         into.append((span, fits))
+    if suspects is not None:
+        suspects.take(span, fits)
+        if not suspects.count_allowed(span):
+            capacity.limit_messages(0)
 
 
 def add_ready_ranges_to_plan(
@@ -98,7 +106,7 @@ def add_ready_ranges_to_plan(
     for span in spans:
         if capacity.is_full:
             break
-        if span.is_withheld_from(consumer, now_ms):
+        if span.is_withheld_from(consumer, now_ms) or (capacity.suspects and capacity.suspects.try_passing(span)):
             continue
         if span.max_redelivery_batch:
             capacity.limit_messages(span.max_redelivery_batch - capacity.taken)

@@ -7,7 +7,7 @@ its ticket, so that ranges are retried in arrival order across lanes.
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import msgpack
 
@@ -18,6 +18,7 @@ from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, Cause
 from sybline.state_machine.versions import Stored
 
 _ROWS_PER_PAGE: Final = 256
+_BYTES_PER_TARGET: Final = 64  # With its entry in the index of events.
 
 
 class LaneRoute(NamedTuple):
@@ -27,9 +28,20 @@ class LaneRoute(NamedTuple):
     headers: bytes | None = None  # None if no exchange reads them, and they have no further keys.
 
 
+class SplitRoute(NamedTuple):
+    """The lane of messages that some queues of their route have taken already (D-12). They are not routed again."""
+
+    routing_key: str | None
+    headers: bytes | None
+    owed: tuple[int, ...]  # The numbers of the queues that are still to get them.
+
+
+Lane: TypeAlias = LaneRoute | SplitRoute
+
+
 class _RouteFifo(NamedTuple):
-    route: LaneRoute
-    causes: Causes  # ROUTES, and the queues that lack room.
+    route: Lane
+    causes: Causes  # The queues that lack room, and ROUTES for a `LaneRoute`.
 
 
 class _Row(NamedTuple):
@@ -48,8 +60,17 @@ class LanesPages(Stored, frozen=True):
     due: list[int]
 
 
-_lanes_decoder = msgpack.Decoder(dict[int, _RouteFifo])
+_lanes_decoder = msgpack.Decoder(dict[int, tuple[list[Any], Causes]])
 _rows_decoder = msgpack.Decoder(dict[int, _Row])
+
+
+def _decode_lanes(page: bytes) -> Iterator[tuple[int, _RouteFifo]]:
+    for number, ((key, headers, *owed), causes) in _lanes_decoder.decode(page).items():
+        yield number, _RouteFifo(SplitRoute(key, headers, tuple(owed[0])) if owed else LaneRoute(key, headers), causes)
+
+
+def _count_bytes(route: Lane) -> int:
+    return len(route.headers or b"") + (_BYTES_PER_TARGET * len(route.owed) if isinstance(route, SplitRoute) else 0)
 
 
 class RouteFifos:
@@ -65,7 +86,7 @@ class RouteFifos:
         self._sweep_from = 0
         self._due: dict[int, None] = {}  # The events whose lanes are still to be tried.
         # The rest is derived.
-        self._numbers: dict[LaneRoute, int] = {}
+        self._numbers: dict[Lane, int] = {}
         self._ends: dict[int, deque[int]] = {}  # By lane.
         self._firsts: dict[int, list[tuple[int, int]]] = {}  # By event: each lane's first ticket and range, sorted.
         self._header_bytes = 0
@@ -96,38 +117,48 @@ class RouteFifos:
         """Return whether a lane waits for this event."""
         return cause in self._firsts
 
-    def has_room(self, route: LaneRoute) -> bool:
+    def awaits_before(self, cause: int, end: int) -> bool:
+        """Return whether a lane waits for this event with older messages than a range, which may be in no lane."""
+        row = self._rows.get(end)
+        return cause in self._firsts and (row is None or self._firsts[cause][0] < (row.ticket, end))
+
+    def has_room(self, route: Lane) -> bool:
         """Return whether a route already has a lane, or the limits allow another lane."""
         is_full = len(self._numbers) >= limits.PARKED_ROUTES_MAX or self._header_bytes >= limits.PARKED_HEADER_BYTES_MAX
         return not is_full or route in self._numbers
 
-    def first(self, route: LaneRoute) -> tuple[int, str] | None:
+    def first(self, route: Lane) -> tuple[int, str] | None:
         """Return (end key, reason) of the oldest dead letters waiting on `route`, or None."""
         if route not in self._numbers:
             return None
         end = self._ends[self._numbers[route]][0]
         return end, self._rows[end].reason
 
-    def route_of(self, end: int) -> LaneRoute | None:
+    def route_of(self, end: int) -> Lane | None:
         """Return the route of a range, or None if it is in no lane."""
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
-    def fifos_not_waiting_behind_others(self) -> Iterator[tuple[LaneRoute, Causes]]:
+    def fifos_not_waiting_behind_others(self) -> Iterator[tuple[Lane, Causes]]:
         """Yield each lane that is the oldest waiter for every target queue in which it needs room."""
-        for ticket, end in self._firsts.get(ROUTES, ()):
-            lane = self._lanes[self._rows[end].lane]
-            if all(cause == ROUTES or self._firsts[cause][0][0] == ticket for cause in lane.causes):
+        for number, lane in self._lanes.items():
+            head = self._head_sequence_and_end_key(number)
+            if all(cause == ROUTES or self._firsts[cause][0] == head for cause in lane.causes):
                 yield lane
 
-    # --- ranges; `ParkedMessages.take` has marked the owner as dirty ---
-    def add(self, route: LaneRoute, end: int, reason: str, causes: Causes) -> None:
-        """Append a range to the lane of its route. `causes` is used only if the lane is new."""
+    # --- ranges; `ParkedMessages.take` or `next_due` has marked the owner as dirty ---
+    def add(self, route: Lane, end: int, reason: str, causes: Causes) -> None:
+        """Append a range to the lane of its route. `causes` is used only if the lane is new.
+
+        A range that comes from another lane keeps its ticket, and so its place in the line for each full queue.
+        """
+        if (earlier := self._rows.get(end)) is not None:
+            self.remove(end)
         self._last_ticket += 1
         number = self._numbers.get(route, self._last_ticket)
         if number not in self._lanes:
             self._lanes.put(number, _RouteFifo(route, causes))
-        self._rows.put(end, _Row(self._last_ticket, number, reason))
+        self._rows.put(end, _Row(self._last_ticket if earlier is None else earlier.ticket, number, reason))
         self._index(number, end)
 
     def _index(self, number: int, end: int) -> None:
@@ -136,7 +167,7 @@ class RouteFifos:
             return
         route = self._lanes[number].route
         self._numbers[route], self._ends[number] = number, deque((end,))
-        self._header_bytes += len(route.headers or b"")
+        self._header_bytes += _count_bytes(route)
         self._index_awaited_events(number)
 
     def split(self, end: int, key: int) -> None:
@@ -158,7 +189,7 @@ class RouteFifos:
             return
         route = self._lanes.remove(number).route
         del self._numbers[route], self._ends[number]
-        self._header_bytes -= len(route.headers or b"")
+        self._header_bytes -= _count_bytes(route)
 
     def _head_sequence_and_end_key(self, number: int) -> tuple[int, int]:
         end = self._ends[number][0]
@@ -187,7 +218,7 @@ class RouteFifos:
             self._owner.mark_dirty()
             self._due[cause] = None
 
-    def next_due(self) -> LaneRoute | None:
+    def next_due(self) -> Lane | None:
         """Return the lane to retry now, if any. It stays due until its head is removed or `mark_still_blocked` runs."""
         while self.is_due:
             self._owner.mark_dirty()
@@ -203,7 +234,7 @@ class RouteFifos:
             self._sweep_from = 0
         return None
 
-    def mark_still_blocked(self, route: LaneRoute, causes: Causes) -> None:
+    def mark_still_blocked(self, route: Lane, causes: Causes) -> None:
         """Record that the lane from `next_due` cannot move, and why."""
         number = self._numbers[route]
         if causes != self._lanes[number].causes:
@@ -229,7 +260,7 @@ class RouteFifos:
 
     def load_pages(self, saved: LanesPages, reader: PageReader) -> None:
         """Fill this empty object from checkpoint pages."""
-        self._lanes.load(saved.lanes, reader, lambda page: _lanes_decoder.decode(page).items())
+        self._lanes.load(saved.lanes, reader, _decode_lanes)
         self._rows.load(saved.rows, reader, lambda page: _rows_decoder.decode(page).items())
         self._last_ticket, self._sweep_from, self._due = saved.last_ticket, saved.sweep_from, dict.fromkeys(saved.due)
         for end, row in self._rows.items():

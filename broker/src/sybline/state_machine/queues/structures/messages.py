@@ -27,13 +27,14 @@ from sybline.state_machine.queues.structures.parking import ParkedMessages, Park
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY
+from sybline.state_machine.queues.structures.suspects import Suspects
 from sybline.state_machine.queues.structures.turns import GroupRoundRobin
 from sybline.state_machine.queues.structures.unique_keys import UniqueKeys
 from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1
 # The attributes of a queue that `side_tables.py` keeps in step with the lists. Each is None until it is needed.
-SIDE_TABLE_SLOTS: Final = ("errors", "unique", "marked")
+SIDE_TABLE_SLOTS: Final = ("errors", "suspects", "unique", "marked")
 _key = attrgetter("key")
 
 
@@ -110,6 +111,7 @@ class QueueMessages(Paged):
         self.parked_bytes = 0  # It is derived, and not checkpointed.
         self.marked: MessageAttributeTables | None = None
         self.errors: ErrorTexts | None = None  # It is created for the first error text.
+        self.suspects: Suspects | None = None
         self.turns: GroupRoundRobin | None = None  # Only with `group_max_unacked` or `group_limits`.
         self.group_limits: GroupLimits | None = None  # Only with `group_rate_limit`, or with exceptions.
         self.unique: UniqueKeys | None = None  # It exists from the first message with a unique key on.

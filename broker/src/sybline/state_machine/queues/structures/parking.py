@@ -11,7 +11,7 @@ from msgspec import Struct, msgpack
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Window
 from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
-from sybline.state_machine.queues.structures.lanes import LaneRoute, LanesPages, RouteFifos
+from sybline.state_machine.queues.structures.lanes import Lane, LanesPages, RouteFifos, SplitRoute
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.versions import Stored
 
@@ -76,12 +76,12 @@ class ParkedMessages:
         assert span is not None
         return span
 
-    def first(self, route: LaneRoute | None = None) -> ParkedRange | None:
+    def first(self, route: Lane | None = None) -> ParkedRange | None:
         """Return the oldest parked range for `route`, or without a route the oldest one in the main FIFO."""
         found = self._order.first() if route is None else None if self.lanes is None else self.lanes.first(route)
         return None if found is None else ParkedRange(self._span(found[0]), found[1])
 
-    def route_of(self, key: int) -> LaneRoute | None:
+    def route_of(self, key: int) -> Lane | None:
         """Return the route of the per-route FIFO that holds a message, or None if no such FIFO holds it."""
         if self.lanes is None or (span := self.spans.at(key)) is None:
             return None
@@ -92,12 +92,34 @@ class ParkedMessages:
         self.spans.add(parked.span)
         self._order.put(parked.span.end, parked.reason)
 
-    def move_to_route_fifo(self, first: ParkedRange, messages: int, route: LaneRoute, causes: Causes) -> None:
+    def move_to_route_fifo(self, first: ParkedRange, messages: int, route: Lane, causes: Causes) -> None:
         """Move leading messages of the main FIFO's first range to the lane of their route."""
         span = self.take(first.span.key, messages)
         self.spans.add(span)
         self.lanes = self.lanes or RouteFifos(self.owner)
         self.lanes.add(route, span.end, first.reason, causes)
+
+    def change_lane(self, key: int, reason: str, route: Lane, causes: Causes) -> None:
+        """Move the first message of the main FIFO or of a lane to another lane."""
+        span = self._span(key + 1)
+        if self.lanes is None or span.end in self._order:
+            self.move_to_route_fifo(ParkedRange(span, reason), 1, route, causes)
+            return
+        if span.count > 1:
+            self.split(key + 1)
+        self.lanes.add(route, key + 1, reason, causes)
+
+    def owed_to(self, key: int) -> tuple[int, ...]:
+        """Return the queues that are still to get a message, or () if no queue has got it yet (D-12)."""
+        route = self.route_of(key)
+        return route.owed if isinstance(route, SplitRoute) else ()
+
+    def is_behind_others(self, key: int, target: int) -> bool:
+        """Return whether older messages wait for room in a queue."""
+        if self.lanes is None:
+            return False
+        span = self.spans.at(key)
+        return self.lanes.awaits_before(target, 0 if span is None else span.end)
 
     def split(self, key: int) -> None:
         """Split a parked range so that a new range begins at `key`. The earlier messages keep their position."""
