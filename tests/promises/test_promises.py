@@ -168,8 +168,9 @@ async def test_redrive_drops_nothing_and_each_job_runs_once_more(scene):
 async def test_waiting_job_is_replaced_run_now_and_cancelled_and_no_other_is_touched(scene):
     await scene.create(jobs=JOBS[:2])
     await scene.set_pause(True)
-    for body in (b"first", b"final"):  # The first fills a queue that has a limit.
-        assert await scene.broker.publish("q", body, group=TENANT, delay="730d", unique_key="k", replace=True) is None
+    for body in (b"first", b"later", b"final"):  # The first fills a queue that has a limit.
+        options = {"group": TENANT, "delay": "730d", "unique_key": "k", "replace": body != b"first"}
+        assert await scene.broker.publish("q", body, **options) is None
     if scene.is_stream:
         for change in (scene.broker.run_now, scene.broker.cancel):
             with pytest.raises(BrokerError, match="stream"):
@@ -181,13 +182,42 @@ async def test_waiting_job_is_replaced_run_now_and_cancelled_and_no_other_is_tou
     assert (await scene.bodies(), await scene.bodies("failed")) == (JOBS[:2], [])
 
 
-async def test_occurrence_and_message_of_a_delayed_exchange_each_arrive_once(scene):
+async def test_retry_of_a_framework_is_no_duplicate(scene):
+    await scene.create(jobs=JOBS[:1])
+    headers = scene.headers | {"task": "shop.work", "retries": "1"}
+    assert await scene.broker.publish("q", b"retry", headers, group=TENANT, unique_key="job 1") is None
+    assert await scene.bodies() == [JOBS[0], b"retry"]
+
+
+async def test_job_that_kills_its_workers_is_the_only_dead_letter_and_says_so(scene):
+    if scene.is_stream or scene.row.keys() & {"exclusive", "auto_delete"}:
+        return  # It has no dead letters, or it ends with its worker.
+    await scene.create(jobs=(), max_attempts=1, dead_letter_exchange="dlx")
+    for body in JOBS:
+        await scene.broker.publish("q", body, scene.headers, group=body.decode(), unique_key=body.decode())
+    for _ in range(4):
+        worker = await scene.amqp.channel()
+        await worker.call("basic.consume", queue="q")
+        assert (await worker.receive()).body == JOBS[0]
+        await worker.client.drop()
+        await wait_for(lambda: not scene.api.log.machine.queue("q").leased, what="the loss of the worker")
+        scene.api.log.advance(1)
+        if await scene.bodies("failed"):
+            break
+    assert (await scene.bodies("failed"), await scene.bodies()) == (JOBS[:1], JOBS[1:])
+    assert "its worker died" in next(scene.api.log.machine.peek("failed", 0)).error
+
+
+async def test_occurrence_and_message_of_a_delayed_exchange_each_arrive_once_beside_a_full_queue(scene):
     await scene.create(jobs=())
     await scene.set_pause(True)
     channel, arguments = await scene.amqp.channel(), {"x-delayed-type": "fanout"}
     await channel.call("exchange.declare", exchange="later", exchange_type="x-delayed-message", arguments=arguments)
     await scene.broker.publish("q", JOBS[1], exchange="later", delay=1, group=TENANT, unique_key="delayed")
-    await scene.broker.bind("q", exchange="later")
+    await scene.broker.create_queue("full", max_messages=1)
+    await scene.broker.publish("full", b"stays")
+    for name in ("full", "q"):
+        await scene.broker.bind(name, exchange="later")
     headers = occurrence(scene.api.log.now_ms())
     for scheduler in "ab":
         await scene.broker.publish("q", JOBS[0], headers=headers, group=TENANT, unique_key=scheduler)

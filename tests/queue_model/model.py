@@ -55,6 +55,7 @@ RULES = (  # The headers of a message, and what they mean.
     ({"x-unique-for": "2000"}, Rule(for_ms=2_000)),
     ({"x-unique-retry": True, "x-unique-until": "ack"}, Rule("ack", is_retry=True)),
     ({"x-unique-retry": "true", "x-unique-replace": True}, Rule(is_retry=True)),
+    ({"task": "sync", "retries": 2, "x-unique-replace": True}, Rule(is_retry=True)),
     ({"x-unique-replace": True}, Rule(replaces=True)),
     ({"x-unique-replace": True, "x-unique-until": "ack"}, Rule("ack", replaces=True)),
 )
@@ -190,10 +191,7 @@ class Model(Messages):
             if due := (headers := read_values(stored).headers).get("x-sybline-due"):
                 return self._publish_occurrence(command, int(due), is_catch_up=headers["x-sybline-catch-up"] == "True")
         runs = self._runs(command)
-        permitted = [number for number, _ in runs if self._check_key(command, number) is None]
-        queues = [each for number in permitted for each in self._queues_of(command, number)]
-        keyed = [message for _, run in runs for message in run if message.unique_key]
-        if any(q.options.is_unique or q.options.routes_dead_letters or q.is_unique(m) for q in queues for m in keyed):
+        if any(message.unique_key for _, run in runs for message in run):
             return self._publish_one_by_one(command, runs)
         rejections: KeyRejections = set()
         accepted: dict[Queue, list[Message]] = {queue: [] for queue in self.queues.values()}
@@ -236,10 +234,17 @@ class Model(Messages):
                 continue
             self._store_runs(runs, {queue: [message] for queue in takers}, rejections)
             _replace_in_targets(message, targets)
+            self._spare_retry(message, takers)
             for queue in set(queues).difference(takers):
                 queue.duplicates += 1
                 rejections.add((number, Reason.DUPLICATE, queue.name, place))
         return rejections
+
+    def _spare_retry(self, message: Message, queues: list[Queue]) -> None:
+        """What enters a delay queue while a job with its key runs in the target is that job's retry (F-22)."""
+        for queue, copy in [(q, m) for q in queues for m in q.messages if m.body == message.body and m.expires_ms]:
+            running = [each.unique_key for t in self._targets(queue, copy) or () for each in t.in_state(LEASED)]
+            copy.is_unchecked &= copy.unique_key not in running
 
     def _runs(self, command: c.Enqueue) -> Runs:
         runs: Runs = []

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from sybline import limits
 from tests.queue_model.flow import Flow
-from tests.queue_model.message import HELD, LEASED, READY, SCHEDULED, Message
+from tests.queue_model.message import HELD, LEASED, PARKED, READY, SCHEDULED, Message
 from tests.queue_model.schedules import Schedule
 
 
@@ -128,7 +128,7 @@ class Queue(Flow):
         return [each for each in self.messages if each.takes_key and each.unique_key == key]
 
     def waiting_with(self, key: str, routing_key: str | None = None) -> list[Message]:
-        waiting = [each for each in reversed(self.holders(key)) if each.state != LEASED]
+        waiting = [m for m in reversed(self.messages) if m.unique_key == key and m.state not in (LEASED, PARKED)]
         return [each for each in waiting if self.name != HELD or routing_key in (None, each.key)]
 
     def is_taken(self, key: str, timer_ms: int) -> bool:
@@ -138,7 +138,7 @@ class Queue(Flow):
     def is_duplicate(self, message: Message, timer_ms: int) -> bool:
         may_drop = self.is_unique(message) and not (message.rule.is_retry or message.rule.replaces)
         if self.name == HELD:
-            return may_drop and bool(self.waiting_with(message.unique_key, message.key))
+            return may_drop and any(each.takes_key for each in self.waiting_with(message.unique_key, message.key))
         return may_drop and self.is_taken(message.unique_key, timer_ms)
 
     def fits_instead(self, message: Message) -> bool:
@@ -175,7 +175,7 @@ class Queue(Flow):
         if not rule.is_retry and self.name != HELD:
             self.take_time(message, timer_ms)
         copy.takes_key, copy.is_unchecked = bool(self.until(copy)), carries and not (rule.is_retry or rule.replaces)
-        return copy if copy.takes_key or carries else replace(copy, unique_key="")
+        return copy if copy.takes_key or carries else replace(copy, rule=rule._replace(until=""))
 
     def droppable(self) -> list[Message]:
         """Return the ready messages in the order of overflow, including blocked ones (F-7)."""

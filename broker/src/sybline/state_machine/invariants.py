@@ -126,7 +126,7 @@ def _check_unique_keys(queue: Queue) -> None:
     queue.unique.own_windows.check_invariants()
     queue.unique.by_route.check_invariants()
     held = [key for key, _, flags in queue.unique.of_messages.dump() if flags & INDEXED] if queue.delays_for else []
-    assert [row[0] for row in queue.unique.by_route.dump()] == held
+    assert [row[0] for row in queue.unique.by_route.dump() if row[2] & INDEXED] == held
     assert [row[0] for row in queue.unique.own_windows.dump()] == [row[0] for row in queue.unique.own_ends]
     for key, _, flags in queue.unique.of_messages.dump():
         assert not (flags & INDEXED and queue.parked.spans.at(key)), "a dead letter frees its unique key (F-19)"

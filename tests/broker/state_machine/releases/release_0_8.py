@@ -1,6 +1,7 @@
 """What release 0.8.0 does where state version 9 has another rule."""
 
 from sybline.state_machine import commands as c
+from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.replies import Rejected
 from tests.broker.state_machine.releases.script import before
 from tests.support.schedules import occurrence
@@ -50,3 +51,25 @@ def full_queue_keeps_a_dead_letter_from_its_other_targets(log):
     log.publish("q", 2)
     log.reject_all("q")
     assert len(log.ids("healthy")) == 1
+
+
+@before("RECOGNIZED_RETRIES")
+def retry_without_a_mark_is_a_duplicate(log):
+    key = {"x-deduplication-header": "k"}
+    log.queue("q", unique_until="ack")
+    log.queue("delay", message_ttl_ms=1_000, dead_letter_routing_key="q")
+    log.send("q", headers=key)
+    running = log.fetch(log.root, "q")
+    log.send("q", headers=key | {"task": "sync", "retries": 1})
+    log.send("q", (b'{"queue_name":"q","kwargs":{},"options":{"retries":1}}',), headers=key)
+    log.send("delay", headers=key)
+    log.one_tick(2_000)
+    assert log.ids("q") == running
+
+
+@before("LISTED_KEYS")
+def cancel_misses_a_message_that_does_not_take_its_key(log):
+    for name, options in {"plain": {}, "routing": {"dead_letter_routing_key": "plain"}}.items():
+        log.queue(name, **options)
+        log.send(name, headers={"x-deduplication-header": "k"}, delay_ms=1_000)
+        assert log.do(c.CancelByKey(log.root, name, digest_of_key(b"k"))).count == 0

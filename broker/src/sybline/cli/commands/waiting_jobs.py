@@ -18,7 +18,7 @@ async def cancel(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.CancelByKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
     response = await client.call_version_gated("Queues.CancelByKey", request, repeated_for_s=0)
     if not response.cancelled:
-        return CommandResult(response, "no waiting message takes this key; its job may have started", status=1)
+        return CommandResult(response, "no waiting message has this key; its job may have started", status=1)
     return CommandResult(response, f"{format_count(response.cancelled, 'message')} cancelled")
 
 

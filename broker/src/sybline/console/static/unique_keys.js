@@ -9,7 +9,7 @@ const CHANGES = {
     shown: (name, { key }) => command("queues cancel", name, key || "KEY"),
     async run(name, { key }) {
       const { cancelled } = await call("Queues/CancelByKey", { name, unique_key: key });
-      if (cancelled === "0") throw new Error("No waiting message takes this key. Its job may have started.");
+      if (cancelled === "0") throw new Error("No waiting message has this key. Its job may have started.");
       return `${messages(cancelled)} cancelled.`;
     },
   },

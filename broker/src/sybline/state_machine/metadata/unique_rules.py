@@ -27,6 +27,8 @@ class UniqueRule(NamedTuple):
     is_retry: bool = False
     replaces: bool = False
     is_carried: bool = True  # A delay queue keeps the key for the next queue. Before state version 8, none did.
+    is_listed: bool = False  # Every queue notes the key, for a cancel or a replacement.
+    has_run: bool | None = None  # What a counter in its headers suggests, if it has one; see `retry_marks.py`.
     # Only a holding queue reads these two; see `delayed_routes.py`.
     route_digest: bytes = b""
     has_unique_targets: bool = False

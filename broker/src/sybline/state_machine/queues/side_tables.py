@@ -116,7 +116,7 @@ class _UniqueKeys(SideTable[UniqueKeys]):
         table.of_messages.remove(key, end)
         if table.carried.messages:
             table.carried.remove(key, end)
-        if table.by_route.indexed:
+        if table.by_route:
             table.by_route.remove(key, end)
 
     def on_clear(self, queue: Queue, table: UniqueKeys, kept: list[tuple[int, int]]) -> None:

@@ -1,30 +1,37 @@
 """Checks, takes and expires the keys of unique jobs (F-19, F-22). `side_tables.py` frees those of messages."""
 
 from collections.abc import Iterator, Mapping
+from heapq import merge
+from itertools import islice
 from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.metadata import retry_marks
 from sybline.state_machine.metadata.header_values import hash_unique_key
 from sybline.state_machine.metadata.unique_rules import UniqueRule, read_unique_rule
 from sybline.state_machine.queues.queue import Queue, QueueCounters
-from sybline.state_machine.queues.structures.digest_table import INDEXED, DigestRow
-from sybline.state_machine.queues.structures.unique_keys import own_until, row_flags
+from sybline.state_machine.queues.structures.digest_table import DigestRow, DigestTable
+from sybline.state_machine.queues.structures.unique_keys import UniqueKeys, own_until, row_flags
 from sybline.state_machine.state import State
 
 DUPLICATE: Final = "duplicate"  # In `QueueCounters.refused`, which cannot get another field.
 DELETED_PER_TICK_MAX: Final = 2_000  # Each takes about 2 us.
 _KEYS_PER_RANGE: Final = 10
+_LISTED_MAX: Final = 1_000  # Of the messages with one key that do not take it, because any number may be parked.
 # By digest: the place of the first message with that key, how many neighbours have it, and their rule.
 KeyedMessages: TypeAlias = Mapping[bytes, tuple[int, int, UniqueRule]]
 
 
 def read_rule(state: State, stored: bytes) -> UniqueRule | None:
     """Return the rule of the messages with this header set, or None if they have no key."""
-    if state.version >= versions.OWN_UNIQUE_RULES:
-        return read_unique_rule(stored)
-    digest = hash_unique_key(stored)
-    return UniqueRule(digest, is_carried=False) if digest else None
+    if state.version < versions.OWN_UNIQUE_RULES:
+        digest = hash_unique_key(stored)
+        return UniqueRule(digest, is_carried=False) if digest else None
+    rule = read_unique_rule(stored)
+    if rule and state.version >= versions.RECOGNIZED_RETRIES:
+        rule = retry_marks.apply_counters(rule, stored)
+    return rule._replace(is_listed=True) if rule and state.version >= versions.LISTED_KEYS else rule
 
 
 def _until(queue: Queue, own: str | None) -> str:
@@ -47,9 +54,14 @@ def _carries(queue: Queue, rule: UniqueRule) -> bool:
     return rule.is_carried and queue.options.routes_dead_letters
 
 
-def reads(queue: Queue, rule: UniqueRule) -> bool:
+def needs(queue: Queue, rule: UniqueRule) -> bool:
     """Return whether a queue needs a message's key, for itself or for the target of its dead letters."""
     return applies(queue, rule) or _carries(queue, rule)
+
+
+def reads(queue: Queue, rule: UniqueRule) -> bool:
+    """Return whether a queue needs a message's key, or at least lists it."""
+    return (rule.is_listed and queue.history is None) or needs(queue, rule)
 
 
 def split_duplicates(counters: QueueCounters) -> tuple[dict[str, int], int]:
@@ -58,13 +70,26 @@ def split_duplicates(counters: QueueCounters) -> tuple[dict[str, int], int]:
     return refused, refused.pop(DUPLICATE, 0)
 
 
-def find_holders(queue: Queue, rule: UniqueRule) -> Iterator[DigestRow]:
-    """Yield the rows that take a key, newest first. In a holding queue, a rule without a route covers all routes."""
-    if queue.unique is None:
-        return iter(())
+def _find_table(queue: Queue, unique: UniqueKeys, rule: UniqueRule) -> tuple[DigestTable, bytes]:
+    """In a holding queue, a rule without a route covers all routes."""
     if queue.delays_for and rule.route_digest:
-        return queue.unique.by_route.find_all(rule.route_digest)
-    return queue.unique.of_messages.find_all(rule.digest)
+        return unique.by_route, rule.route_digest
+    return unique.of_messages, rule.digest
+
+
+def find_holders(queue: Queue, rule: UniqueRule) -> Iterator[DigestRow]:
+    """Yield the rows that take a key, newest first."""
+    if queue.unique is not None:
+        table, digest = _find_table(queue, queue.unique, rule)
+        yield from table.find_all(digest)
+
+
+def find_listed(queue: Queue, rule: UniqueRule) -> Iterator[int]:
+    """Yield the sort keys of the messages with a key, newest first. Without `is_listed`, only of those that take it."""
+    if queue.unique is not None:
+        table, digest = _find_table(queue, queue.unique, rule)
+        others = islice(table.find_all(digest, is_indexed=False), _LISTED_MAX) if rule.is_listed else ()
+        yield from (row[0] for row in merge(table.find_all(digest), others, reverse=True))
 
 
 def is_duplicate(state: State, queue: Queue, rule: UniqueRule) -> bool:
@@ -97,12 +122,14 @@ def take_keys(state: State, queue: Queue, key: int, messages: int, keyed: KeyedM
             unique.end_windows(rule.digest)
             until = until if _until(queue, until) else "delivery"  # The next replacement must find it.
         is_taken = bool(_until(queue, until)) or _follows_targets(queue, rule)
-        if is_taken or _carries(queue, rule):
+        is_needed = is_taken or _carries(queue, rule)
+        if is_needed or rule.is_listed:
+            flags = row_flags(until if is_needed else "", is_taken=is_taken)  # Else no later queue takes it either.
             for each in range(key + place, key + min(messages, place + count)):
-                unique.of_messages.append(each, rule.digest, row_flags(until, is_taken=is_taken))
+                unique.of_messages.append(each, rule.digest, flags)
                 _carry(queue, each, rule)
-                if is_taken and queue.delays_for:
-                    unique.by_route.append(each, rule.route_digest, INDEXED)
+                if queue.delays_for and (is_taken or rule.is_listed):
+                    unique.by_route.append(each, rule.route_digest, is_taken)
         # The time counts from the job's first publish, or from when a delayed exchange routes it.
         if not (rule.is_retry or queue.delays_for):
             _open_window(state, queue, rule)

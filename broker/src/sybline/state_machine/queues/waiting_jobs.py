@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from sybline import limits
+from sybline.state_machine import versions
 from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey, Reschedule, RunNow
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.unique_rules import UniqueRule
@@ -21,13 +22,13 @@ from sybline.state_machine.state import State
 
 
 def find_waiting(queue: Queue, rule: UniqueRule) -> list[MessageRange]:
-    """Return the newest messages that take a key and are not leased."""
+    """Return the newest messages that have a key, and are neither leased nor parked."""
     return list(islice(_waiting_holders(queue, rule), limits.KEY_HOLDERS_PER_COMMAND_MAX))
 
 
 def _waiting_holders(queue: Queue, rule: UniqueRule) -> Iterator[MessageRange]:
-    for key, _, _ in uniqueness.find_holders(queue, rule):
-        if queue.leased.at(key) is None:
+    for key in uniqueness.find_listed(queue, rule):
+        if queue.leased.at(key) is None and queue.parked.spans.at(key) is None:
             span = next(queue.ranges(key, key + 1))
             span.key, span.count = key, 1
             yield span
@@ -60,7 +61,8 @@ def decide_cancel_by_key(state: State, meta: Meta, command: CancelByKey) -> Deci
     """Handle CancelByKey. The reply counts the deleted messages."""
     if isinstance(queue := _find_queue(state, command, "unique keys"), Rejected):
         return queue
-    if not (waiting := find_waiting(queue, UniqueRule(command.digest))):
+    rule = UniqueRule(command.digest, is_listed=state.version >= versions.LISTED_KEYS)
+    if not (waiting := find_waiting(queue, rule)):
         return Moved(0)
 
     def change() -> AnyReply:

@@ -17,7 +17,7 @@ from sybline.state_machine.metadata.sizes import merge_size_runs
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues import uniqueness
-from sybline.state_machine.queues.enqueue import storing
+from sybline.state_machine.queues.enqueue import retries, storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, header_counting_threshold
 from sybline.state_machine.queues.enqueue.periodic import has_occurrences
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
@@ -181,7 +181,8 @@ class FastPathAppender:
         for stored in sets:
             rule = uniqueness.read_rule(self._state, stored)
             if rule is not None and any(uniqueness.reads(queue, rule) for queue in route.queues):
-                return len(sets) == frame.runs[0].count == 1 and self._is_free(route, rule), rule
+                is_free = len(sets) == frame.runs[0].count == 1 and self._is_free(route, rule)
+                return is_free and (rule.is_retry or not retries.find_in_bodies(self._state, frame)), rule
         return True, None
 
     def _is_free(self, route: _Route, rule: UniqueRule) -> bool:
@@ -220,9 +221,9 @@ class FastPathAppender:
             if uncounted is None or self._header_bytes <= uncounted:  # Only a stream counts them.
                 marks = marks._replace(header_bytes=0)
         is_unmarked = options is NO_DELIVERY_OPTIONS and not marks.header_bytes
-        if self._unique_keys:
+        if keyed := self._unique_keys:
             for queue in route.queues:
-                uniqueness.take_keys(state, queue, position, limits.BATCH_MESSAGES_MAX, self._unique_keys)
+                uniqueness.take_keys(state, queue, position, limits.BATCH_MESSAGES_MAX, keyed)
             self._unique_keys = {}
         joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1
         for count, size_bytes, own_sizes in merge_size_runs(runs) if joins else [(*run, None) for run in runs]:
@@ -238,6 +239,8 @@ class FastPathAppender:
             if len(route.queues) > 1:
                 state.count_copies(route.vhost.number, count * (len(route.queues) - 1))
             position += count
+        for queue in route.queues if keyed else ():
+            retries.spare_in_delay_queue(state, queue, self._position, keyed)
 
 
 def _free_capacity(route: _Route) -> tuple[int, int, int]:

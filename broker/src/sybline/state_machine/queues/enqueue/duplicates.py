@@ -16,7 +16,7 @@ from sybline.state_machine.metadata.unique_rules import UniqueRule, has_unique_k
 from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import ReplaceJob
 from sybline.state_machine.queues import removal, uniqueness, waiting_jobs
-from sybline.state_machine.queues.enqueue import overflow
+from sybline.state_machine.queues.enqueue import overflow, retries
 from sybline.state_machine.queues.enqueue.delayed_routes import find_delayed_routes
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, count_messages_and_bytes
@@ -116,7 +116,8 @@ class DuplicateFilter:
         if not has_unique_keys(command.headers.sets):
             return None
         found = cls(state, command, destinations, routes)
-        return found if any(map(found._is_read_by, routes.values())) else None
+        is_listed = any(rule.is_listed for rule in found._kinds)
+        return found if is_listed or any(map(found._is_read_by, routes.values())) else None
 
     def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
         self._state = state
@@ -125,6 +126,11 @@ class DuplicateFilter:
         self._delayed = find_delayed_routes(state.vhost_of(command.caller), destinations, routes)
         self._rows = HeaderRows(command.headers)
         self._rules = {stored: uniqueness.read_rule(state, stored) for stored in command.headers.sets}
+        runs = command.headers.rows + sum([run.count for run in command.runs]) // _ROWS_PER_RUN
+        if runs * max(map(len, routes.values()), default=0) > limits.PUBLISHED_RUNS_MAX:
+            # Listing all keys would stall the member, and a rejection would break a program that never cancels.
+            self._rules = {k: r and r._replace(is_listed=r.is_listed and r.replaces) for k, r in self._rules.items()}
+        self._retries = retries.find_in_bodies(state, command)
         # One rule of each kind, because thousands differ only in their keys and times.
         self._kinds = {(r.until, bool(r.for_ms), r.replaces): r for r in self._rules.values() if r}.values()
         self._drops = type(command) is not EnqueueMigrated  # Those were accepted by their first broker.
@@ -132,7 +138,7 @@ class DuplicateFilter:
 
     def _is_read_by(self, queues: Iterable[Queue]) -> bool:
         return any(
-            queue.options.is_unique or any(uniqueness.reads(queue, rule) for rule in self._kinds) for queue in queues
+            queue.options.is_unique or any(uniqueness.needs(queue, rule) for rule in self._kinds) for queue in queues
         )
 
     def _other_queues(self, number: int) -> tuple[Queue, ...]:
@@ -174,7 +180,7 @@ class DuplicateFilter:
         rules = ((count, self._rules[each]) for count, each in self._rows.header_runs(first, part.run.count))
         if (route := self._delayed.get(part.run.key_number)) is not None:
             rules = ((count, rule and route.extend(rule)) for count, rule in rules)
-        cutter.read_keys(rules)
+        cutter.read_keys(retries.mark(rules, first, self._retries) if self._retries else rules)
         while cutter.start < part.run.count:
             stretch = cutter.cut_next()
             if stretch.queues is not queues:

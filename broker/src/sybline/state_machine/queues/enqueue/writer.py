@@ -18,7 +18,7 @@ from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.queues import removal, uniqueness, waiting_jobs
-from sybline.state_machine.queues.enqueue import overflow, storing
+from sybline.state_machine.queues.enqueue import overflow, retries, storing
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages, average_header_bytes, count_messages_and_bytes
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.queues.routing.destinations import Destinations
@@ -96,6 +96,8 @@ class PublishWriter:
                 uniqueness.take_keys(self._state, queue, self._position, taken, unique_keys)
             self._append(queue, part, taken)
             takers.append(queue)
+            if unique_keys:
+                retries.spare_in_delay_queue(self._state, queue, self._position, unique_keys)
             if most_taken:  # Each queue takes the leading messages, so these are in an earlier one too.
                 self._state.count_copies(self._vhost.number, min(taken, most_taken))
             most_taken = max(most_taken, taken)

@@ -43,6 +43,16 @@ class _Chunk(Paged):
         return msgpack.encode((column_bytes(self.numbers), self.digests, self.flags))
 
 
+def _bucket_of(digest: bytes | bytearray, flags: int) -> int:
+    """The rows that are not indexed have buckets of their own, so that any number of them costs `find` nothing."""
+    return (digest[-2] & _BUCKET_MASK) << 9 | digest[-1] << 1 | flags & INDEXED
+
+
+def _offset_in(bucket: bytearray, number: int) -> int:
+    offsets = range(0, len(bucket), _ENTRY.size)
+    return bisect_left(offsets, number, key=lambda at: _ENTRY.unpack_from(bucket, at)[1]) * _ENTRY.size
+
+
 class DigestTable:
     """Rows in the order of their numbers. Several may have the same digest, and `find` sees only the indexed ones.
 
@@ -71,9 +81,9 @@ class DigestTable:
             return number
         return None
 
-    def find_all(self, digest: bytes) -> Iterator[DigestRow]:
-        """Yield the indexed rows with this digest, from the highest number down. Do not modify the table meanwhile."""
-        bucket = self._buckets.get((digest[-2] & _BUCKET_MASK) << 8 | digest[-1], b"")
+    def find_all(self, digest: bytes, *, is_indexed: bool = True) -> Iterator[DigestRow]:
+        """Yield the indexed or the other rows with this digest, the highest first. Do not modify any meanwhile."""
+        bucket = self._buckets.get(_bucket_of(digest, is_indexed), b"")
         start, at = digest[:8], len(bucket)
         while (at := bucket.rfind(start, 0, at + 7)) >= 0:
             if not at % _ENTRY.size:
@@ -114,31 +124,36 @@ class DigestTable:
         chunk.numbers.append(number)
         chunk.digests += digest
         chunk.flags.append(flags)
-        if flags & INDEXED:
-            self._index(number, digest, flags)
+        self._index(number, digest, flags)
 
     def _index(self, number: int, digest: bytes, flags: int) -> None:
-        place = (digest[-2] & _BUCKET_MASK) << 8 | digest[-1]
-        if place in self._buckets:
-            self._buckets[place] += _ENTRY.pack(digest, number)
+        place, entry = _bucket_of(digest, flags), _ENTRY.pack(digest, number)
+        if (bucket := self._buckets.get(place)) is None:
+            self._buckets[place] = bytearray(entry)
+        elif _ENTRY.unpack_from(bucket, -_ENTRY.size)[1] < number:
+            bucket += entry
         else:
-            self._buckets[place] = bytearray(_ENTRY.pack(digest, number))
-        self.indexed += 1
-        self.indexed_by_flags[flags] += 1
+            at = _offset_in(bucket, number)
+            bucket[at:at] = entry
+        if flags & INDEXED:
+            self.indexed += 1
+            self.indexed_by_flags[flags] += 1
 
     def remove(self, start: int, end: int, *, keeps_rows: bool = False) -> None:
-        """Remove the rows whose numbers are in [start, end). With `keeps_rows`, they only leave the index."""
+        """Remove the rows whose numbers are in [start, end). With `keeps_rows`, they only lose INDEXED."""
         lowest = max(0, bisect_right(self._firsts, start) - 1)
         for place in range(bisect_left(self._firsts, end) - 1, lowest - 1, -1):
             chunk = self._chunks[place]
             first, stop = bisect_left(chunk.numbers, start), bisect_left(chunk.numbers, end)
-            if first == stop:
+            if first == stop or (keeps_rows and not self.indexed):
                 continue
             self.owner.mark_dirty()
             chunk.mark_dirty()
             self._unindex(chunk, first, stop)
             if keeps_rows:
                 chunk.flags[first:stop] = chunk.flags[first:stop].translate(_UNINDEXED)
+                for at in range(first, stop):
+                    self._index(*chunk.row(at))
             elif stop - first == len(chunk.flags):
                 del self._chunks[place], self._firsts[place]
             else:
@@ -147,18 +162,16 @@ class DigestTable:
 
     def _unindex(self, chunk: _Chunk, first: int, stop: int) -> None:
         for at in range(first, stop):
-            if chunk.flags[at] & INDEXED:
-                digest = chunk.digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES]
-                place, entry = (digest[-2] & _BUCKET_MASK) << 8 | digest[-1], _ENTRY.pack(digest, chunk.numbers[at])
-                bucket = self._buckets[place]
-                found = bucket.index(entry)
-                while found % _ENTRY.size:
-                    found = bucket.index(entry, found + 1)
-                del bucket[found : found + _ENTRY.size]
-                if not bucket:
-                    del self._buckets[place]
+            number, flags = chunk.numbers[at], chunk.flags[at]
+            place = _bucket_of(chunk.digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES], flags)
+            bucket = self._buckets[place]
+            found = 0 if _ENTRY.unpack_from(bucket)[1] == number else _offset_in(bucket, number)
+            del bucket[found : found + _ENTRY.size]
+            if not bucket:
+                del self._buckets[place]
+            if flags & INDEXED:
                 self.indexed -= 1
-                self.indexed_by_flags[chunk.flags[at]] -= 1
+                self.indexed_by_flags[flags] -= 1
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all rows outside `kept`, an ascending list of [start, end) ranges."""
@@ -191,14 +204,13 @@ class DigestTable:
             self._firsts.append(chunk.numbers[0])
             reader.record_source_page(chunk, page)
             for at, number in enumerate(chunk.numbers):
-                if flags[at] & INDEXED:
-                    self._index(number, digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES], flags[at])
+                self._index(number, digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES], flags[at])
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the index differs from the rows."""
         rows = self.dump()
         assert [row[0] for row in rows] == sorted({row[0] for row in rows})
-        wanted = [_ENTRY.pack(digest, number) for number, digest, flags in rows if flags & INDEXED]
+        wanted = [_ENTRY.pack(digest, number) for number, digest, _ in rows]
         entries = [_ENTRY.pack(*each) for bucket in self._buckets.values() for each in _ENTRY.iter_unpack(bucket)]
         assert sorted(entries) == sorted(wanted)
-        assert len(wanted) == self.indexed == sum(self.indexed_by_flags.values())
+        assert sum(flags & INDEXED for _, _, flags in rows) == self.indexed == sum(self.indexed_by_flags.values())

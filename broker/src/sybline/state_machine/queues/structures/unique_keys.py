@@ -59,7 +59,7 @@ class UniqueKeys:
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner` is the parent object, whose checkpoint page references this object's pages."""
-        # By sort key. A row is indexed while its message takes the key. It stays after that, for a redrive.
+        # By sort key. A row is indexed while its message takes the key. The others serve a redrive or a cancel.
         self.of_messages = DigestTable(owner)
         self.recent = DigestTable(owner)  # The publishes within `unique_for_ms`, by time.
         self.own_windows = DigestTable(owner)  # The publishes with a time of their own, numbered in their order.
@@ -67,7 +67,7 @@ class UniqueKeys:
         # By sort key, the messages that count as a publish to the queue into which they expire (F-22). The value is
         # their own `for_ms` plus one, or 0.
         self.carried = KeyTable(owner, KEYS)
-        # Only in a holding queue: the indexed rows of `of_messages` again, with the digests of key and route (R-14).
+        # Only in a holding queue: the rows of its scheduled messages again, with the digests of key and route (R-14).
         self.by_route = DigestTable(owner)
         self._next_number = 0
         self._live_from = 0  # The rows of `recent` below this had expired when `unique_for_ms` last changed.
@@ -99,7 +99,7 @@ class UniqueKeys:
         """Free the keys of messages that stay in the queue."""
         for span in spans:
             self.of_messages.remove(span.key, span.end, keeps_rows=True)
-            if self.by_route.indexed:
+            if self.by_route:
                 self.by_route.remove(span.key, span.end)
 
     def free_delivered(self, spans: Iterable[MessageRange], queue_until: str) -> None:
