@@ -4,6 +4,7 @@
 the work in a tick, the model makes that of the state machine.
 """
 
+from collections import defaultdict
 from dataclasses import replace
 from itertools import islice
 from typing import Any
@@ -194,7 +195,7 @@ class Model(Messages):
         if any(message.unique_key for _, run in runs for message in run):
             return self._publish_one_by_one(command, runs)
         rejections: KeyRejections = set()
-        accepted: dict[Queue, list[Message]] = {queue: [] for queue in self.queues.values()}
+        accepted: dict[Queue, list[Message]] = defaultdict(list, {queue: [] for queue in self.queues.values()})
         for number in dict.fromkeys(number for number, _ in runs):
             messages = [message for each, run in runs if each == number for message in run]
             earlier = {queue: accepted[queue] for queue in self._queues_of(command, number)}
