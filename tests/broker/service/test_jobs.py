@@ -93,3 +93,11 @@ CELERY = {"task": "billing.tasks.send_invoice"}
 )
 def test_job_is_shown_as_a_call(headers: dict[str, str], body: str, call: str) -> None:
     assert describe_call(MessageContent(body.encode(), Headers(texts=headers).SerializeToString(), "")) == call
+
+
+@pytest.mark.parametrize(
+    ("body", "encoding", "is_found"), [("YWNtZQ==", "base64", True), ("YWNtZQ==", "utf-8", False), (7, "base64", False)]
+)
+def test_envelope_is_decoded_only_if_it_says_that_its_text_is_base64(body, encoding, is_found):
+    envelope = {"body": body, "properties": {"body_encoding": encoding}, "headers": {"format": "base64"}}
+    assert MessageContent(json.dumps(envelope).encode(), b"", "").has_decoded_text("acme") is is_found

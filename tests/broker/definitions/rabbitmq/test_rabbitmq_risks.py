@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from sybline.definitions.rabbitmq.export import read_export
-from sybline.definitions.rabbitmq.risks import find_risks
+from sybline.definitions.rabbitmq.risks import Risk, describe_risks, find_risks
 
 
 def policy(pattern: str, key: str, priority: int = 0, apply_to: str = "queues") -> dict[str, Any]:
@@ -31,3 +31,8 @@ def test_import_reports_ttl_expiry_limit_and_dead_letter_risks_of_each_queue(
     export = {"rabbit_version": "4.2.5", "queues": [{"name": "orders", "arguments": arguments}], "policies": policies}
     [vhost] = read_export("export.json", json.dumps(export).encode(), None).vhosts
     assert [each.risk for each in find_risks(vhost, ())] == risks
+
+
+def test_risk_names_a_queue_or_a_delayed_exchange() -> None:
+    lines = describe_risks([Risk("/", "orders", "ttl"), Risk("shop", "later", "delayed-exchange")]).splitlines()
+    assert lines[1::2] == ["  vhost /: queue orders", "  vhost shop: exchange later"]
