@@ -77,13 +77,13 @@ async def test_conflicting_definitions_file_is_reported_and_applied_once_the_con
     await defined.applied(1)
     await defined.cluster.stop_all()
     users = "users: {shop: {roles: [PRODUCER], password_file: shop.txt}}"
-    defined.file.write_text(f"queues: {{returns: {{dead_letters: true}}}}\n{users}")
+    defined.file.write_text(f"queues: {{returns: {{max_priority: 3}}}}\n{users}")
     defined.file.with_name("shop.txt").write_text("another")
     await defined.cluster.restart()
 
     async def told() -> bool:
         status = (await run_members(defined.cluster[1].address, "status")).out
-        return "queue returns: dead_letters cannot change" in status and "`sybline users set-password shop`" in status
+        return "queue returns: max_priority is" in status and "`sybline users set-password shop`" in status
 
     await wait_until(told, what="the status says why the file is not applied, and that the password is not")
     await defined.ask("DeleteQueue", pb.DeleteQueueRequest(name="returns"))

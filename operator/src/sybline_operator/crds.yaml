@@ -2524,8 +2524,8 @@ spec:
             type: object
             required: [cluster]
             x-kubernetes-validations:
-            - rule: self.deadLetters == oldSelf.deadLetters
-              message: deadLetters cannot be changed; create another queue
+            - rule: self.deadLetters || !oldSelf.deadLetters
+              message: deadLetters cannot be changed to false; create another queue
             - rule: self.deadLetters || !has(self.deadLetterQueue)
               message: deadLetterQueue needs deadLetters to be true
             - rule: '!self.deadLetters || !(has(self.deadLetterExchange) || has(self.deadLetterRoutingKey))'
@@ -2775,7 +2775,8 @@ spec:
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               deadLetters:
-                description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
+                description: Gives it the dead-letter queue NAME-dlq, or adopts the one that a worker has created. It cannot
+                  change back to false. Without it, an existing dead-letter queue stays.
                 type: boolean
                 default: false
               deadLetterQueue:

@@ -2,9 +2,7 @@
 
 import pytest
 
-from sybline.state_machine import commands as c
 from tests.support.admin_cli import Typed
-from tests.support.api_server import Api
 
 pytestmark = pytest.mark.slow
 
@@ -19,10 +17,8 @@ async def test_queue_in_use_gets_a_dead_letter_queue_and_job_defaults(typed: Typ
     assert "job defaults" not in (await typed("queues update q --no-job-defaults"))[1]
 
 
-async def test_dead_letter_queue_that_would_conflict_is_rejected(typed: Typed, api: Api) -> None:
+async def test_dead_letter_queue_that_would_conflict_is_rejected(typed: Typed) -> None:
     await typed("queues create routed --dead-letter-routing-key other")
-    await typed("queues create owned")
-    api.log.apply(c.SetQueueOwner(api.admin, "owned", owner=c.Owner("operator", ""), expected_owner=""))
-    for name, text in (("routed", "routing"), ("owned", "managed by operator"), ("missing", "missing")):
+    for name, text in (("routed", "routing"), ("missing", "missing")):
         status, shown = await typed(f"queues update {name} --dead-letters")
         assert (status != 0, text in shown) == (True, True), shown

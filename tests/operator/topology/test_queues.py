@@ -54,7 +54,7 @@ async def test_drift_is_repaired_and_reported_but_a_changed_spec_is_not_drift(wo
 async def test_existing_queue_is_adopted_with_its_messages_unless_its_options_conflict(world: World) -> None:
     world.by_hand(DeclareQueue(world.api.admin, QUEUE, QUEUE, 5, -1, True))
     world.publish(QUEUE)
-    path, letters = world.queue("orders"), world.queue("orders-dlq")
+    path, letters = world.queue("orders", maxPriority=3), world.queue("orders-dlq")
     await world.settle()
     assert (world.reason(path), world.reason(letters)) == ("InvalidSpec", "Conflict")
     assert world.machine.queue_owner(QUEUE) is None

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import grpc
 
+from sybline import limits
 from sybline.claims import BindingKey, ClaimKind, build_claim
 from sybline.client.listing import list_all
 from sybline.role_names import per_user_role_name
@@ -48,6 +49,8 @@ def _list_targets(request: Any) -> Iterator[_Target]:
                 yield from _list_targets(inner)
     elif method == "ConfigureQueue" and [field.name for field, _ in request.options.ListFields()] == ["paused"]:
         yield _Target(_QUEUE, request.name, "`paused`")
+    elif method == "ConfigureQueue" and not request.options.ListFields():
+        return  # A resource takes away neither a dead-letter queue nor the job defaults.
     elif method == "SetQueueAccess":
         yield _Target(_QUEUE, request.name, "that access list")
     elif method in _OF_QUEUES and (method != "DefineQueue" or request.replace):
@@ -80,9 +83,20 @@ class ManagedObjects:
 
     async def warnings_for(self, request: Any) -> list[str]:
         """Return what to tell the user if the request succeeds. Call this first, because a deletion drops the owner."""
-        return [
-            _describe(target, owner) for target in _list_targets(request) if (owner := await self._owner_of(target))
-        ]
+        owned = [(target, owner) for target in _list_targets(request) if (owner := await self._owner_of(target))]
+        return [_describe(await self._add_condition(target), owner) for target, owner in owned]
+
+    async def _add_condition(self, target: _Target) -> _Target:
+        """A resource leaves the options of a dead-letter queue alone unless it has a field for it."""
+        name = target.name.removesuffix(limits.DEAD_LETTER_SUFFIX)
+        if target.kind != _QUEUE or target.optional or name == target.name:
+            return target
+        try:
+            source = (await self._call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name), False)).queue
+        except grpc.aio.AioRpcError:  # Only its name looks like that of a dead-letter queue.
+            return target
+        field = "`deadLetterQueue`" if source.HasField("job_defaults") else "`deadLetters`"
+        return target._replace(optional=field) if source.dead_letter_queue == target.name else target
 
     async def _owner_of(self, target: _Target) -> str:
         try:

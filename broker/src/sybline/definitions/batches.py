@@ -42,8 +42,15 @@ _FRAMING_BYTES: Final = 8  # Of each change in a request.
 _REMOVALS: Final = ("Queues.UnbindQueue", "Exchanges.DeleteExchange", "Queues.DeleteQueue")
 
 
+def adds_dead_letter_queue(request: Message) -> bool:
+    """Return whether a call gives an existing queue its dead-letter queue, which no batch can do."""
+    return isinstance(request, queues_pb2.ConfigureQueueRequest) and request.dead_letters
+
+
 def is_batchable(method: str, request: Message) -> bool:
     """Return whether a call can be a part of a batch."""
+    if adds_dead_letter_queue(request):
+        return False
     return method in _FIELDS and (not isinstance(request, queues_pb2.DefineQueueRequest) or request.replace)
 
 

@@ -180,10 +180,12 @@ def _queue_definition_warnings(current: Definitions, wanted: Definitions) -> Ite
     for name, queue in wanted.queues.items():
         if (
             queue.get("routing_keys") == []
-            and name not in current.queues
+            and current.find_queue(name) is None
             and wanted.find_dead_letter_source(name) is None
         ):
             yield f"queue {name} has no routing key, but a new queue needs one: it gets its name"
+        if "dead_letters" not in queue and current.queues.get(name, {}).get("dead_letters"):
+            yield f"queue {name} keeps its dead-letter queue; add `dead_letters: true` to its entry"
         for side in (side for side in SIDES if queue.get(side) == []):
             yield f"queue {name}: `{side}: []` is no restriction; `{side}: ['{NOBODY}']` admits nobody"
         warnings = find_warnings(QueueOptions.from_keys(queue), has_exchange=has_exchange, has_route=has_route)
@@ -232,7 +234,7 @@ def _plan_queue_deletions(current: Definitions, wanted: Definitions) -> Iterator
             raise InvalidDefinitions(
                 f"the file defines the dead-letter queue {name}, so it must define its source queue {owner} too"
             )
-        if name not in wanted.queues and wanted.find_dead_letter_source(name) is None:
+        if name not in wanted.queues and (owner or wanted.find_dead_letter_source(name)) not in wanted.queues:
             stored = current.stored.get(name)
             held = f"with {stored:,} message{'s' * (stored > 1)}" if stored else ""
             yield Change(f"delete queue {name}", "Queues.DeleteQueue", queues_pb2.DeleteQueueRequest(name=name), held)

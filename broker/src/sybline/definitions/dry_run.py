@@ -162,6 +162,8 @@ class _ScratchCluster:
         orphans = sorted(
             (name for name in unbound if current.find_dead_letter_source(name) is None), key=len, reverse=True
         )
+        for letters in current.job_dead_letters:  # Their sources can adopt them, as in the cluster.
+            self._create_orphaned_dead_letter_queue(caller, letters)
         return Definitions(
             {name: self._create_orphaned_dead_letter_queue(caller, name) for name in orphans}, {}, {}, current.settings
         )

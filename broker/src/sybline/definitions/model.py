@@ -146,6 +146,8 @@ class Definitions:
     chosen: frozenset[str] = frozenset()  # the settings that an administrator set
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
     temporary_queues: Mapping[str, Definition] = field(default_factory=dict)  # exclusive and auto-delete ones
+    # The dead-letter queues that only the job defaults ask for. A file may change them, but need not name them.
+    job_dead_letters: Mapping[str, Definition] = field(default_factory=dict)
     pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
     inactive_tags: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by user; see `User.inactive_tags`
     state_version: int = 0  # determines which commands all its members support
@@ -232,6 +234,10 @@ class Definitions:
             if binding.exchange in defined and (binding.queue in self.queues or fields["exchange"] in defined):
                 defined[binding.exchange]["bindings"].append({key: value for key, value in fields.items() if value})
         return replace(self, exchanges=defined, managers=managers)
+
+    def find_queue(self, name: str) -> Definition | None:
+        """Return the entry of a queue, even of one that exports leave out."""
+        return self.queues.get(name) or self.job_dead_letters.get(name)
 
     def find_dead_letter_source(self, queue: str) -> str | None:
         """Return the name of the source queue if `queue` is its dead-letter queue, otherwise None."""
@@ -343,6 +349,7 @@ def definitions_from_responses(
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [each for each in queues if not each.delayed_exchange], [*roles]
     of_jobs = {each.dead_letter_queue for each in queues if each.job_defaults.dead_letter_queue}
+    letters = {each.name: build_queue_entry(each, settings.state_version) for each in queues if each.name in of_jobs}
     queues = [each for each in queues if each.name not in of_jobs]  # Workers create them again.
     transient = _find_temporary_queues(queues)
     temporary = {
@@ -369,6 +376,7 @@ def definitions_from_responses(
         ),
         stored={queue.name: count_messages(queue.counts) for queue in queues},
         temporary_queues=temporary,
+        job_dead_letters=letters,
         inactive_tags={user.name: frozenset(user.inactive_tags) for user in users.users if user.inactive_tags},
         pepper_ids=frozenset(users.pepper_ids),
         state_version=settings.state_version,

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.client.declarations import build_zero_max_messages_request
+from sybline.client.declarations import JOBS_SINCE, build_zero_max_messages_request
 from sybline.definitions.groups import plan_groups
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
@@ -41,6 +41,10 @@ def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
         has = current.queues.get(name)
         if wanted.find_dead_letter_source(name) is not None:
             _check_dead_letter_queue(name, given)  # its changes follow those of its queue
+        elif (letters := current.job_dead_letters.get(name)) is not None:
+            _check_dead_letter_queue(name, given)
+            source = current.queues.get(name.removesuffix(limits.DEAD_LETTER_SUFFIX), letters)
+            yield from _plan_dead_letter_queue_update(name, letters, given, source)
         elif has is not None and ((owner := current.find_dead_letter_source(name)) or not has["routing_keys"]):
             # Only a dead-letter queue can be without routing keys. Without an owner, it has outlived its queue.
             _check_dead_letter_queue(name, given)
@@ -48,20 +52,31 @@ def plan_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]:
                 name, has, given, current.queues[owner] if owner else defaults.to_keys()
             )
         else:
-            definition = _desired_definition(name, given, has or {}, defaults)
-            queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
-            queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
-            keeps_pause = has is not None and not queue_request_from_entry(given).specifies_paused
-            is_stored = current.state_version >= DEFINITIONS_SINCE
-            if has is None:
-                yield from _plan_queue_creation(name, queue, definition if is_stored or definition.type else None)
-            else:
-                yield from _plan_queue_update(
-                    name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause
-                )
-            yield from plan_groups(name, has or {}, queue)
-            if queue.get("dead_letters"):
-                yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
+            yield from _plan_ordinary_queue(name, current, wanted, defaults)
+
+
+def _plan_ordinary_queue(
+    name: str, current: Definitions, wanted: Definitions, defaults: QueueOptions
+) -> Iterator[Change]:
+    has, given = current.queues.get(name), wanted.queues[name]
+    if has is not None and has.get("dead_letters"):
+        given = {"dead_letters": True, **given}  # A command may have added it.
+    elif has is not None and given.get("dead_letters") and current.state_version >= JOBS_SINCE:
+        request = queues_pb2.ConfigureQueueRequest(name=name, dead_letters=True)
+        yield Change(f"dead-letter queue of queue {name}", "Queues.ConfigureQueue", request)
+        has = {**has, "dead_letters": True}
+    definition = _desired_definition(name, given, has or {}, defaults)
+    queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
+    queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
+    is_stored = current.state_version >= DEFINITIONS_SINCE
+    if has is None:
+        yield from _plan_queue_creation(name, queue, definition if is_stored or definition.type else None)
+    else:
+        keeps_pause = not queue_request_from_entry(given).specifies_paused
+        yield from _plan_queue_update(name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause)
+    yield from plan_groups(name, has or {}, queue)
+    if wanted.queues[name].get("dead_letters"):
+        yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
 
 
 def _desired_definition(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
@@ -142,14 +157,15 @@ def _plan_dead_letter_queue(
     name: str, owner: Definition, current: Definitions, wanted: Definitions
 ) -> Iterator[Change]:
     """Yield the changes to the dead-letter queue of `owner`. An existing one that the file omits is unchanged."""
-    has, given = current.queues.get(name, {}), wanted.queues.get(name)
+    has, given = current.find_queue(name) or {}, wanted.queues.get(name)
     if not has and given is None:
         # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.
         given = {"consumers": owner.get("consumers", [])}
-    if (
-        current.find_dead_letter_source(name) is None
-    ):  # CreateQueue creates or adopts it, and gives it the limits of its queue
+    source = current.queues.get(name.removesuffix(limits.DEAD_LETTER_SUFFIX))
+    if source is None:  # CreateQueue creates or adopts it, and gives it the limits of its queue.
         has = {"routing_keys": [], **has, **_inherit_limits(owner)}
+    elif not has:  # It is added before its queue changes.
+        has = {"routing_keys": [], "consumers": source.get("consumers", []), **_inherit_limits(source)}
     if given is not None:
         yield from _plan_dead_letter_queue_update(name, has, given, owner)
 
@@ -185,8 +201,9 @@ def _plan_queue_update(
         has = {**has, "paused": False}
     if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
         raise InvalidDefinitions(
-            f"queue {name}: dead_letters cannot change; make another queue, or delete this one first. To add a "
-            "dead-letter queue, run `sybline queues update --dead-letters`"
+            f"queue {name}: dead_letters cannot change to false; make another queue, or delete this one first"
+            if has.get("dead_letters")
+            else f"queue {name}: dead_letters cannot change until all members run release 0.8.0 or later"
         )
     yield from _plan_access_lists(name, has, queue)  # before a new routing key brings messages
     changes = [*_plan_limits(name, has, queue), *_plan_non_limit_options(name, has, queue)]

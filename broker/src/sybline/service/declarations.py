@@ -101,6 +101,8 @@ class QueueDeclarations:
             CallError: its dead-letter target is not a valid name.
         """
         if (queue := self._find_queue(name)) is not None:
+            if request.dead_letters and queue.has_default_dead_letter_queue:  # A worker has come first (Q-10).
+                request = replace(request, dead_letters=False)
             return await self._redeclare(queue, key, request)
         definition = self._build_definition(request)
         config, features = derive_options_without_policy(definition)
@@ -198,9 +200,6 @@ class QueueDeclarations:
         """Give a queue its own dead-letter queue (Q-10). Raises the same errors as `update`."""
         check_queue_name(name, field="name", dead_letter=True)
         if (queue := self._find_queue(name)) is not None:
-            if not queue.declared.own.config.dead_letter and (owner := self._machine().queue_owner(queue.key)):
-                text = f"queue {name} is managed by {owner.name}, which would conflict; use the job defaults instead"
-                raise InvalidOption("dead_letters", text)
             check_combination(QueueOptions(**queue.declared.own.by_name()), dead_letters=True)
         if isinstance(reply := await self._propose(AddDeadLetterQueue(self._caller, name)), Rejected):
             raise rejection_error(reply)

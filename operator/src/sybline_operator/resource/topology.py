@@ -247,7 +247,11 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
         "Keeps a record of each finished run for this long, such as 7d; at most 366d. Turning it off deletes them.",
         None,
     )
-    dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
+    dead_letters: bool = field(
+        "Gives it the dead-letter queue NAME-dlq, or adopts the one that a worker has created. It cannot change back "
+        "to false. Without it, an existing dead-letter queue stays.",
+        False,
+    )
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)
     producers: AccessList | None = field(
         "Restricts publishing to these users, or to role:NAME. An empty list lifts the restriction. Without this "
@@ -264,7 +268,9 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
         "Retain",
     )
     rules = (
-        Rule("self.deadLetters == oldSelf.deadLetters", "deadLetters cannot be changed; create another queue"),
+        Rule(
+            "self.deadLetters || !oldSelf.deadLetters", "deadLetters cannot be changed to false; create another queue"
+        ),
         Rule("self.deadLetters || !has(self.deadLetterQueue)", "deadLetterQueue needs deadLetters to be true"),
         Rule(
             "!self.deadLetters || !(has(self.deadLetterExchange) || has(self.deadLetterRoutingKey))",

@@ -13,6 +13,7 @@ from typing import Final
 import structlog
 
 from sybline.definitions.batches import (
+    adds_dead_letter_queue,
     build_batch,
     build_dry_runs,
     extra_timeout_s,
@@ -136,7 +137,9 @@ def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resour
         except NotReady:
             continue
         taken.add((resource.kind, resource.key))
-        planned[resource.owner] = changes
+        # Such a resource is applied by itself, so that its new limits find their dead-letter queue.
+        if not any(adds_dead_letter_queue(each.request) for each in changes):
+            planned[resource.owner] = changes
     return planned
 
 

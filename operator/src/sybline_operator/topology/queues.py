@@ -4,7 +4,9 @@ from collections.abc import Iterator
 
 from sybline import limits
 from sybline.console.troubles import describe_delivery_throttle
+from sybline.definitions.batches import adds_dead_letter_queue
 from sybline.definitions.model import (
+    DEAD_LETTER_LIMITS,
     SIDES,
     Change,
     Definition,
@@ -85,13 +87,15 @@ def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Cha
     name = resource.target
     found = vhost.queues.get(name)
     if found is not None and found.dead_letters_of:
-        raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
+        remedy = "set deadLetters and deadLetterQueue in the resource of that queue"
+        raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}; {remedy}")
     if found is not None and QueueOptions.from_queue(found).is_exclusive_or_auto_delete:
         raise NotReady(
             Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which the operator cannot manage"
         )
     topology.check_owner(resource, found.owner.name if found else "")
-    changes = _plan_queue_changes(topology.definitions(vhost), resource)
+    is_for_jobs = found is not None and found.HasField("job_defaults")
+    changes = _plan_queue_changes(topology.definitions(vhost), resource, is_for_jobs=is_for_jobs)
     _check_access_lists(topology, vhost, resource)
     return changes
 
@@ -140,9 +144,13 @@ def _record_queue_owner(topology: Topology, vhost: Vhost, resource: Resource) ->
         queue.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
 
 
+def _order_of(change: Change) -> int:
+    return min(_ORDER.values()) - 1 if adds_dead_letter_queue(change.request) else _ORDER.get(change.method, 0)
+
+
 def _apply_changes_or_roll_back(topology: Topology, vhost: Vhost, name: str, changes: list[Change]) -> None:
     """Make all changes of a queue. If the broker rejects one, undo those before it, and raise that error."""
-    for done, change in enumerate(sorted(changes, key=lambda each: _ORDER.get(each.method, 0))):
+    for done, change in enumerate(sorted(changes, key=_order_of)):
         try:
             vhost.call(change.method, change.request)
         except Rejected:
@@ -154,7 +162,7 @@ def _apply_changes_or_roll_back(topology: Topology, vhost: Vhost, name: str, cha
 def _roll_back_queue(topology: Topology, vhost: Vhost, name: str) -> None:
     """Roll back a queue and its dead-letter queue to their definitions from the start of the reconcile."""
     names = filter(None, (name, vhost.queues[name].dead_letter_queue))
-    before = {each: topology.definitions(vhost).queues[each] for each in names}
+    before = {each: entry for each in names if (entry := topology.definitions(vhost).find_queue(each))}
     now = topology.definitions_of_queues(
         [vhost.call("Queues.GetQueue", pb.GetQueueRequest(name=each)).queue for each in before]
     )
@@ -203,7 +211,7 @@ def _check_access_lists(topology: Topology, vhost: Vhost, resource: Resource) ->
             raise NotReady(Reason.REJECTED, f"spec.{side}: there is no user or role {unknown[0]!r}")
 
 
-def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change]:
+def _plan_queue_changes(current: Definitions, resource: Resource, *, is_for_jobs: bool) -> list[Change]:
     name, spec = resource.target, QueueSpec.model_validate(resource.spec)
     try:
         options = read_options(resource.spec, "spec")
@@ -212,22 +220,23 @@ def _plan_queue_changes(current: Definitions, resource: Resource) -> list[Change
     except ValueError as error:
         raise NotReady(Reason.INVALID_SPEC, with_spec_field_names(error)) from error
     has = current.queues.get(name, {})
-    if has and bool(has.get("dead_letters")) != spec.dead_letters:
-        text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()} to match the existing queue {name}"
-        raise NotReady(Reason.INVALID_SPEC, text)
     lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
     queue = {**_pick_keys(has, *SIDES), **lists, **options.to_keys(), **options.non_limit_options()}
     queue |= _pick_keys(resource.spec, "type", "arguments", "durable")
-    wanted = {name: {**queue, "routing_keys": spec.routing_keys, "dead_letters": spec.dead_letters}}
+    wanted = {name: {**queue, "routing_keys": spec.routing_keys}}
+    letters = name + limits.DEAD_LETTER_SUFFIX
+    kept = current.find_queue(letters) or _pick_keys(has, "consumers")
     if spec.dead_letters:
-        letters = name + limits.DEAD_LETTER_SUFFIX
-        kept = _pick_keys(current.queues.get(letters, {}), "routing_keys", *SIDES)
-        wanted[letters] = {
-            **kept,
-            **_pick_keys(lists, "consumers"),
-            **letters_options.to_keys(),
-            **letters_options.non_limit_options(),
-        }
+        wanted[name]["dead_letters"] = True
+        # A worker or a command has bounded the failed jobs. Only `deadLetterQueue` overrides that.
+        is_inherited = not QueueOptions.from_keys(kept).non_limit_options() and all(
+            kept.get(key) == has.get(key) for key in DEAD_LETTER_LIMITS
+        )
+        if spec.dead_letter_queue or is_inherited or not is_for_jobs:
+            kept = _pick_keys(kept, "routing_keys", *SIDES) | letters_options.to_keys()
+            kept |= letters_options.non_limit_options()
+    if spec.dead_letters or has.get("dead_letters") or letters in current.job_dead_letters:
+        wanted[letters] = kept | _pick_keys(lists, "consumers")
     try:
         return list(plan_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.definitions.model import (
     POLICY_SECTIONS,
@@ -124,6 +126,7 @@ class VhostModel:
     def _redefine(self, method: str, request: Any) -> QueueDefinition:
         before: QueueDefinition = self.values.get((QUEUES, request.name), QueueDefinition())
         if method == "Queues.ConfigureQueue":
+            before = structs.replace(before, dead_letters=before.dead_letters or request.dead_letters)
             return before.with_options(QueueOptions.from_proto(request.options).specified())
         if method == "Queues.UpdateQueue":
             return before.with_options(QueueOptions.from_limits(request.limits).specified())
