@@ -1,0 +1,60 @@
+"""Sends healthy jobs and one that kills its whole worker, and starts workers until it is stopped.
+
+The arguments are the framework and the broker's URL. Workers are forked, which spares each of them the imports.
+"""
+
+import os
+import signal
+import sys
+import time
+
+import dramatiq
+from celery import Celery
+
+from sybline.celery import setup
+from sybline.dramatiq import SyblineBroker
+
+JOBS = [0, 1, "poison", *range(2, 15)]
+
+
+def work(job):
+    if job == "poison":
+        os.killpg(0, signal.SIGKILL)
+    time.sleep(0.1)
+
+
+def run_dramatiq(url, jobs):
+    broker = SyblineBroker(url=url)
+    actor = dramatiq.actor(work, broker=broker, queue_name="q")
+    for job in jobs:
+        actor.send(job)
+    dramatiq.Worker(broker, worker_threads=8).start()
+    signal.pause()
+
+
+def run_celery(url, jobs):
+    app = Celery(broker=url, task_default_queue="q", worker_enable_remote_control=False)
+    setup(app)
+    task = app.task(work)
+    for job in jobs:
+        task.delay(job)
+    app.worker_main(["--quiet", "worker", "-c4", "--without-gossip", "--without-mingle", "--without-heartbeat"])
+
+
+def supervise(run, url):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    for life in range(12):
+        if not (worker := os.fork()):
+            os.setpgid(0, 0)
+            run(url, [] if life else JOBS)
+            return
+        try:
+            os.waitpid(worker, 0)
+        except SystemExit:
+            os.killpg(worker, signal.SIGKILL)
+            raise
+        print("a worker has died", flush=True)
+
+
+if __name__ == "__main__":
+    supervise({"dramatiq": run_dramatiq, "celery": run_celery}[sys.argv[1]], sys.argv[2])
