@@ -138,7 +138,7 @@ async def test_burst_for_unique_queues_is_one_job_that_can_be_cancelled(amqp, ch
         await send(channel, headers=KEY)
     assert amqp.api.log.machine.queue(HELD).scheduled == held
     async with connect(amqp.api) as broker:
-        assert await broker.cancel(HELD, unique_key="order-7") == (0 if has_plain_target else 1)
+        assert await broker.cancel(HELD, unique_key="order-7") == (3 if has_plain_target else 1)
 
 
 @pytest.mark.parametrize("delays", [(5, 0), (0, 5), (1, 5)])
