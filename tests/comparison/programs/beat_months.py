@@ -47,6 +47,14 @@ def start_scheduler(has_setup):
     return service.scheduler
 
 
+def send_due_entries(scheduler):
+    # Read the entries exactly once. If the plain scheduler rebuilds its heap after a send, it repeats that run.
+    scheduler.schedule_changed()
+    scheduler._initial_read, scheduler._heap, scheduler._heap_invalidated = True, None, False
+    while scheduler.tick() <= 0:
+        pass
+
+
 def note_enqueued(day):
     with app.connection_for_read() as connection:
         queue = app.amqp.default_queue(connection.default_channel)
@@ -65,12 +73,8 @@ with time_machine.travel(START, tick=False) as traveller:
             if day in (0, 3):
                 add_entries(day)
             schedulers.append(schedulers.pop(0))  # Another one is first each day.
-            for scheduler in schedulers * 2:
-                scheduler.sync()
-                scheduler._initial_read = True  # As after five minutes.
-                scheduler.populate_heap()
-                while scheduler.tick() <= 0:
-                    pass
+            for scheduler in schedulers if has_setup else schedulers * 2:  # The second turn disables one-off entries.
+                send_due_entries(scheduler)
             note_enqueued(day)
         for scheduler in schedulers:
             scheduler.close()
