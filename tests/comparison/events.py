@@ -106,7 +106,7 @@ async def outage(fleet: Fleet) -> None:
     sender = await fleet.send(*["interrupted"] * fleet.slots, "waiting")
     await fleet.start_workers()
     await fleet.side.wait_for_notes("runs of interrupted", fleet.slots)
-    await sender.run("inspect_worker()")
+    await sender.run("inspect_worker(); send('lapsed')")
     fleet.side.cluster[1].kill()
     await fleet.side.cluster.restart()
     fleet.release_long_task()

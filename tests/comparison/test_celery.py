@@ -113,7 +113,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
     async def scenario(side: Side) -> None:
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
-        fleet.faults = ("failing", "unknown", "lapsed", *(() if "--pool" in flags else ("killed", "overdue")))
+        fleet.faults = ("failing", "unknown", *(() if "--pool" in flags else ("killed", "overdue")))
         await case.event(fleet)
         await fleet.finish()
 

@@ -117,7 +117,7 @@ def unknown():
 
 
 def lapsed():
-    tasks.lapsed.apply_async(countdown=1, expires=0.5)
+    tasks.lapsed.apply_async(expires=0.05)
     return ()
 
 
