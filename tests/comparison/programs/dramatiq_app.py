@@ -31,7 +31,8 @@ class Noting(dramatiq.Middleware):
         if message.options.pop("is_due", False):
             note("second enqueues")
         else:
-            note(f"hooks of {message.actor_name}", "before_enqueue with a delay" if delay else "before_enqueue")
+            is_delayed = delay and OPTIONS["notes_delays"]
+            note(f"hooks of {message.actor_name}", "before_enqueue with a delay" if is_delayed else "before_enqueue")
 
     def before_delay_message(self, broker, message):
         message.options["is_due"] = True  # When the worker enqueues it again.
