@@ -27,7 +27,7 @@ class Extension:
         return function, tuple(original if each is type(self) else each for each in arguments), *rest
 
 
-def extend(target: Any, mixin: type[Extension]) -> Any:
-    """Put a mixin before the class of an object, and return the object."""
+def extend(target: Any, mixin: type) -> Any:
+    """Put an `Extension` before the class of an object, and return the object."""
     target.__class__ = with_mixin(target.__class__, mixin)
     return target
