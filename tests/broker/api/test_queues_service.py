@@ -234,7 +234,6 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("ForgetSchedule", {"schedule": "s"}, "CreateQueue"),
         ("CancelByKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k"}, "PurgeQueue"),
-        ("FreeKey", {"unique_key": "k", "unacked_only": True}, "BatchAck"),
         ("RescheduleMessages", {"ids": [1], "delay_ms": 1}, "PurgeQueue"),
         ("RunMatching", {"all": True}, "PeekQueue"),
         ("PurgeMatching", {"filter": pb.MessageFilter(group="a")}, "PeekQueue"),
@@ -248,3 +247,10 @@ async def test_every_denial_names_the_missing_permission(
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED", action):
             await call_as(ann, method, name="q", **fields)
+
+
+async def test_freeing_the_key_of_an_unacked_job_needs_the_permission_to_ack(api: Api) -> None:
+    await api.add_user("ann", "PRODUCER")
+    async with api.client("ann") as ann:
+        with refused("PERMISSION_DENIED", "BatchAck"):
+            await call_as(ann, "FreeKey", name="q", unique_key="k", unacked_only=True)
