@@ -30,7 +30,7 @@ async def fail_a_job(amqp: Amqp) -> str:
         "KeyError: 'id'\n  at shop/customers.py:12 in read_address\n  at shop/tasks.py:31 in send_invoice",
     )
     async with connect(api) as broker:
-        await broker.create_queue("shop", job_history="7d", max_attempts=2, dead_letters=True)
+        await broker.create_queue("shop", job_history_ms=7 * 24 * 60 * MINUTE_MS, max_attempts=2, dead_letters=True)
         await broker.publish("shop", b"[[10417], {}, {}]", {"task": FAILING, "id": job_id}, group="bakery")
         async with broker.consume("shop", client_name="billing@node-7") as consumer:
             for error in errors:
