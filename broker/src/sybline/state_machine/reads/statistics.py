@@ -239,7 +239,8 @@ def _oldest_ms(queue: Queue) -> int | None:
 def _oldest_due_ms(queue: Queue) -> int | None:
     """A requeued message does not count, because the state does not say when its backoff has ended."""
     heads = [level.fresh.first() for level in queue.levels]
-    for spans in (*(level.returned for level in queue.levels), _list_unpaused_blocked(queue)):
+    lists: list[Iterator[MessageRange | None]] = [iter(level.returned) for level in queue.levels]
+    for spans in [*lists, _list_unpaused_blocked(queue)]:
         heads.append(next((each for each in islice(spans, _HEADS_MAX) if each and not each.acquired_count), None))
     return min((each.entered_s * 1000 for each in heads if each is not None), default=None)
 
