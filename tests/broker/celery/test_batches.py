@@ -7,7 +7,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from typing import Any
-from weakref import WeakSet
 
 import pytest
 from amqp.exceptions import MessageNacked, NotFound
@@ -22,6 +21,7 @@ from kombu.exceptions import InconsistencyError, OperationalError
 from sybline import PublishError
 from sybline.celery import batch
 from sybline.celery.application import pipeline
+from sybline.celery.application.outgoing import OutgoingTask
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, url_of
@@ -104,8 +104,10 @@ async def test_report_names_what_a_full_queue_has_rejected(scheme: str) -> None:
 
 async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory() -> None:
     def send_and_fail(app) -> None:
-        kept = WeakSet(app.send_task("job", [number]) for number in range(500))
+        for number in range(500):
+            app.send_task("counted", [number])
         gc.collect()
+        kept = [each for each in gc.get_objects() if type(each) is OutgoingTask and each.name == "counted"]
         raise LookupError(len(kept))
 
     def program(app, log) -> None:

@@ -103,8 +103,8 @@ class OpenBatch:
             return
         self.report.duplicates += 1
         self._unrevoked.append(task)
-        if task.result is not None:
-            task.result.is_duplicate = True
+        if task.result is not None and (result := task.result()) is not None:
+            result.is_duplicate = True
         if task.call.get("group_id"):
             self.dropped_from_groups.add(task.id)
 

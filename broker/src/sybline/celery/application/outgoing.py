@@ -26,7 +26,8 @@ class OutgoingTask:
     position: int = 0  # In its batch.
     is_debounced: bool = False
     was_unroutable: bool = False
-    result: Any = None
+    # A weak reference: in Celery 5.3, a result that is freed late cancels the wait of another one with its id.
+    result: Callable[[], Any] | None = None
     send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.
 
     def publish(self, producer: Any) -> None:

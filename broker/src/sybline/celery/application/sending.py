@@ -5,6 +5,7 @@ headers, and gives Celery's own sender a producer that confirms the task, alone 
 """
 
 import inspect
+import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
@@ -66,9 +67,11 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
     token = _outgoing.set(task)
     try:
-        result = task.result = send(*values, **options)
+        result = send(*values, **options)
     finally:
         _outgoing.reset(token)
+    if task.state in ("unconfirmed", "rejected"):
+        task.result = weakref.ref(result)
     if task.is_debounced:
         result.ignored = True
     if task.state == "duplicate":
