@@ -148,8 +148,11 @@ class Shop:
         dead = json.loads(self.life.sybline("queues", "show", "shop-dlq", "--output=json"))["counts"]["ready"]
         print(f"{dead} dead letters", flush=True)
         assert not dead
-        for times in (sorted(map(int, each)) for each in (due, added) if each):
-            assert times == list(range(times[0], times[-1] + 1, PERIOD_MS)), f"an occurrence is missing: {times}"
+        assert not (missing := _list_missing(due)), f"these occurrences are missing: {missing}"
+        # The copy that an old worker makes of an unknown task has no headers of its schedule.
+        copies, missing = self._count("added task is due at None").total(), _list_missing(added)
+        print(f"{copies} further occurrences ran after an old worker had them; {len(missing)} gaps", flush=True)
+        assert len(missing) <= copies, f"these new occurrences are missing: {missing}"
         restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in self._workers()]
         assert restarts == [0, 0], restarts
 
@@ -182,6 +185,11 @@ class Shop:
     def _list_orders(self, *, is_paid: bool) -> list[str]:
         shell = ("django-admin", "shell", "--verbosity=0", "--command", ORDERS.format(is_paid))
         return self.kube.kubectl("exec", f"deployment/{WORKER}", "--container=worker", "--", *shell).split()
+
+
+def _list_missing(due: Counter[str]) -> list[int]:
+    times = set(map(int, due))
+    return [each for each in range(min(times, default=0), max(times, default=0), PERIOD_MS) if each not in times]
 
 
 def _change_release(deployment: Json, change: str) -> Json:
