@@ -222,7 +222,7 @@ def render_spec(chart: str, file: str, values: str) -> Json:
         f"--show-only=templates/{file}.yaml",
         f"--set-string={values}",
     ]
-    return next(yaml.safe_load_all(run(command)))["spec"]
+    return next(each["spec"] for each in yaml.safe_load_all(run(command)) if each["kind"] != "PodDisruptionBudget")
 
 
 @pytest.mark.parametrize(("limits", "requests"), [("0.2 200M", "0.2 200M"), ("1 1Gi", "250m 256Mi")])
