@@ -142,7 +142,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.8.0
+        title: SyblineCluster 0.9.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2425,7 +2425,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.8.0
+        title: SyblineBackup 0.9.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2601,7 +2601,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.8.0
+        title: SyblineQueue 0.9.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3159,7 +3159,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.8.0
+        title: SyblineUser 0.9.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3483,7 +3483,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.8.0
+        title: SyblineVhost 0.9.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3705,7 +3705,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.8.0
+        title: SyblineExchange 0.9.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3921,7 +3921,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.8.0
+        title: SyblineBinding 0.9.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4124,7 +4124,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.8.0
+        title: SyblinePolicy 0.9.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

@@ -489,6 +489,59 @@ spec:
         > 0
       labels:
         severity: warning
+    - alert: SyblineJobsFailing
+      annotations:
+        runbook_url: https://git.example/sybline/docs/on-call.md#jobs-are-failing
+        summary: Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
+          $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed, and are dead letters now
+      expr: "max by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_messages_dead_lettered_total{reason=~\"\
+        discarded|delivery_limit\"}[15m])) > 0 or (\n  max by (namespace, sybline_io_cluster, vhost, queue) (sybline_messages_dead_lettered_total{reason=~\"\
+        discarded|delivery_limit\"}) > 0\n  unless max by (namespace, sybline_io_cluster, vhost, queue) (last_over_time(sybline_messages_dead_lettered_total{reason=~\"\
+        discarded|delivery_limit\"}[15m] offset 15m))\n  and on (namespace, sybline_io_cluster) sybline_exchanges offset 15m\n\
+        )"
+      labels:
+        severity: warning
+    - alert: SyblineJobsKeepRetrying
+      annotations:
+        runbook_url: https://git.example/sybline/docs/on-call.md#jobs-keep-retrying
+        summary: Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the
+          virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry
+      expr: "(\n  sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_retries_published_total[15m]))\n\
+        \  + sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total{outcome=\"requeued\"\
+        }[15m]))\n) > 0.9 * sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total[15m]))"
+      for: 20m
+      labels:
+        severity: warning
+    - alert: SyblineQueueWithoutConsumer
+      annotations:
+        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-has-no-consumer
+        summary: Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no consumer
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_due_messages) > 0 unless sum by (namespace,
+        sybline_io_cluster, vhost, queue) (sybline_queue_push_consumers) > 0 unless max by (namespace, sybline_io_cluster,
+        vhost, queue) (sybline_queue_messages{state="leased"}) > 0 unless max by (namespace, sybline_io_cluster, vhost, queue)
+        (increase(sybline_messages_delivered_total[2m])) > 0
+      for: 10m
+      labels:
+        severity: warning
+    - alert: SyblineJobsWaitTooLong
+      annotations:
+        runbook_url: https://git.example/sybline/docs/on-call.md#jobs-wait-too-long
+        summary: Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes
+      expr: min by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_due_age_seconds) > 900
+      for: 5m
+      labels:
+        severity: warning
+    - alert: SyblineSchedulePaused
+      annotations:
+        runbook_url: https://git.example/sybline/docs/on-call.md#a-pause-was-forgotten
+        summary: The periodic job {{ $labels.schedule }} of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual
+          host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_paused) > 0
+      for: 1h
+      labels:
+        severity: warning
     - alert: SyblineMessageUnacked
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
@@ -508,7 +561,7 @@ spec:
         severity: warning
     - alert: SyblineQueuePaused
       annotations:
-        runbook_url: https://git.example/sybline/docs/flow-control.md#pause
+        runbook_url: https://git.example/sybline/docs/on-call.md#a-pause-was-forgotten
         summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_held{by="paused"}) > 0
@@ -517,7 +570,7 @@ spec:
         severity: warning
     - alert: SyblineGroupPaused
       annotations:
-        runbook_url: https://git.example/sybline/docs/flow-control.md#one-group
+        runbook_url: https://git.example/sybline/docs/on-call.md#a-pause-was-forgotten
         summary: A group of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
           {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_group_pause_seconds) > 3600
