@@ -26,6 +26,7 @@ jobs:
           - test-comparison FORM=long
           - test-comparison FORM=pre
           - test-jobs
+          - integration TESTS="-k 'test_celery_batches or test_poison_jobs or test_beats'" GROUP_TASKS=10000 POISON_ATTEMPTS=5 BEAT_ROUNDS=20
           - examples
           - test-workers
           - test-flow
