@@ -4,12 +4,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from sybline import limits
-from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.vhosts.names import QueueKey, name_of, vhost_of
 from sybline.telemetry import job_counts
 from sybline.telemetry.exposition import DurationHistogram, Family, label_text, render_family, render_histograms
 from sybline.telemetry.job_counts import JobCounts
+from sybline.telemetry.member_metrics import StateMachineView
 from sybline.telemetry.queue_metrics import queue_labels
 
 CountedJob: TypeAlias = tuple[QueueKey, str | None, JobCounts]  # The name is None for all names beyond the limit.
@@ -36,7 +36,7 @@ _RUN: Final = Family("sybline_job_run_seconds", "histogram", "Time from the deli
 _HISTORY: Final = Family("sybline_job_history_bytes", "gauge", "Size of the queue's job history, if it has one.")
 
 
-def render_history_metrics(machine: StateMachine, queues: Iterable[QueueStats], vhosts: Mapping[int, str]) -> str:
+def render_history_metrics(machine: StateMachineView, queues: Iterable[QueueStats], vhosts: Mapping[int, str]) -> str:
     """Return the sizes of job histories in the text format. All members report the same."""
     samples = [
         (queue_labels(each.name, vhosts[each.vhost]), history.size_bytes)

@@ -11,7 +11,8 @@ from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
-from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.streams.reads import JobHistory, StreamView
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.exposition import Family, label_text, render_family
 
 
@@ -29,6 +30,9 @@ class StateMachineView(Protocol):
 
     def stream(self, number: int) -> StreamView | None:
         """Return the read-only view of a stream, or None if the queue is not a stream."""
+
+    def job_history(self, queue: QueueKey) -> JobHistory | None:
+        """Return the job history of a queue, if both exist."""
 
     @property
     def is_expiry_suspended(self) -> bool:

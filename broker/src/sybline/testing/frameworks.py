@@ -4,7 +4,6 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
-from unittest import mock
 
 import pytest
 
@@ -44,7 +43,9 @@ def dramatiq_at(broker: Any, url: str) -> Iterator[None]:
     import pika
 
     own = {"state": threading.local(), "connections": set(), "channels": set(), "queues_pending": set(broker.queues)}
-    with mock.patch.multiple(broker, parameters=pika.URLParameters(url), **own):
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in (*own.items(), ("parameters", pika.URLParameters(url))):
+            patch.setattr(broker, name, value)
         try:
             yield
         finally:

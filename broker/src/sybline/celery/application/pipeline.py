@@ -23,7 +23,7 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        vars(self).pop("basic_publish", None)  # With `confirm_publish`, this is a variant that waits.
+        self.__dict__.pop("basic_publish", None)  # With `confirm_publish`, this is a variant that waits.
         self.published = 0
         self.unconfirmed: dict[int, Callable[[bool], None]] = {}  # By number. Each is told whether it was acked.
         self.returned: dict[str | None, str] = {}  # The reply texts of returns, by correlation id.

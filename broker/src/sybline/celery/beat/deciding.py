@@ -38,7 +38,7 @@ def last_run_ms(scheduler: Any, progress: EntryProgress) -> int:
     if progress.state.due_ms:
         return progress.state.due_ms
     ago_ms = int(1000 * (scheduler.app.now() - maybe_make_aware(progress.entry.last_run_at)).total_seconds())
-    return max(1, scheduler.cluster_clock.now_ms() - max(0, ago_ms))
+    return max(1, int(scheduler.cluster_clock.now_ms() - max(0, ago_ms)))
 
 
 def _ask(scheduler: Any, entry: Any, last_ms: int, verdict: Any) -> tuple[bool, int]:

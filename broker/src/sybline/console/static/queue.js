@@ -199,8 +199,8 @@ export function queuePage(main, name) {
       resume.hidden = !pause.hidden;
       changeJob.hidden = !Number(queue.counts.unique_keys);
       const hasDelays = Number(queue.counts.scheduled ?? 0) + Number(queue.counts.delayed ?? 0) > 0;
-      const kind = { isStream: Boolean(queue.stream), isNewestFirst: holdsFailures(data.shown) };
-      waiting.describeSource({ ...kind, hasDeadLetters: !redrive.hidden, hasDelays, origin });
+      const source = { isStream: Boolean(queue.stream), isNewestFirst: holdsFailures(data.shown) };
+      waiting.describeSource({ ...source, hasDeadLetters: !redrive.hidden, hasDelays, origin });
       if (isFirst) drawActions();
       if (isFirst) largest.begin(queue);
       if (named && !readers) showAsStream();

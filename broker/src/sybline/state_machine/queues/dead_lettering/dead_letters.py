@@ -139,9 +139,11 @@ def purge_parked_heads(state: State, queue: Queue, positions: Collection[int]) -
 
     The dead letters behind them are then retried.
     """
-    routes = filter(None, (queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions)))
+    routes = dict.fromkeys(queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions))
+    routes.pop(None, None)
+    routes[None] = None  # The line without a route comes last.
     removed = 0
-    for route in (*dict.fromkeys(routes), None):
+    for route in routes:
         while (first := queue.parked.first(route)) is not None and queue.moves.message_id_of(
             first.span.key
         ) in positions:
