@@ -15,6 +15,8 @@ from celery.app.trace import build_tracer
 from kombu import Exchange, Queue
 
 from sybline.celery.application.eta_events import report_etas
+from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.envelope import has_expiry_grace
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, take_headers, url_of
 
@@ -210,3 +212,20 @@ def test_event_of_a_received_task_has_the_eta_that_the_broker_has_waited_for(app
         message = connection.default_channel.basic_get(app.conf.task_default_queue, no_ack=True)
         task.start_strategy(app, consumer, task_reserved=Mock())(message, None, Mock(), Mock(), [])
     assert publish.call_args.args[0]["eta"] == "2027-01-01T00:00:00+00:00"
+
+
+def test_expired_unique_part_of_a_chord_stays_for_a_worker_to_revoke(app) -> None:
+    app.conf.result_backend = "cache+memory://"
+    task = app.task(sync, shared=False, unique=True, expires=60)
+    task.delay(1)
+    chord([task.s(2), task.s(3)], task.s()).delay()
+    assert [has_expiry_grace(each) for each in take_all(app)] == [False, True, True]
+
+
+def test_resent_task_that_is_its_own_duplicate_keeps_its_failure(app) -> None:
+    app.conf.result_backend = "cache+memory://"
+    resent = OutgoingTask("sync", {})
+    resent.id, resent.options = uuid(), {"headers": {KEY: "key"}}
+    app.backend.mark_as_failure(resent.id, KeyError())
+    resent.revoke(app)
+    assert app.AsyncResult(resent.id).state == "FAILURE"

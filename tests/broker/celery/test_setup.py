@@ -130,9 +130,10 @@ def test_objects_of_two_classes_have_two_keys() -> None:
 
 
 @pytest.mark.parametrize("error", [TimeLimitExceeded(1), WorkerLostError(), SystemExit(3), MemoryError()], ids=repr)
-def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(error: BaseException) -> None:
+@pytest.mark.parametrize("throws", [(Exception,), Exception, None])
+def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(error: BaseException, throws: Any) -> None:
     app = new_app(task_default_queue="aborted", backend="cache+memory://")
-    task = app.task(sync, shared=False, throws=(Exception,))
+    task = app.task(sync, shared=False, throws=throws)
     result = task.apply_async([7], headers={"x-last-attempt": True})
     kind = with_mixin(task.Request, JobRequest)
     current_consumer.set(Mock(link=AmqpLink()))

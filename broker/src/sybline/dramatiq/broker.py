@@ -15,6 +15,7 @@ from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
 from dramatiq.results import Results
+from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
 
 from sybline.amqp_codec import extensions
@@ -146,7 +147,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             try:
                 arguments = {extensions.FREE_KEY_ARGUMENT: key}
                 self.channel.queue_declare(message.queue_name, passive=True, arguments=arguments)
-            except (AMQPError, OSError, UnsupportedBrokerError) as error:
+            except (AMQPError, AMQPConnectorException, OSError, UnsupportedBrokerError) as error:
                 del self.connection
                 if is_last:
                     log.warning("The unique key %s stays taken until its message is acked: %r", key, error)

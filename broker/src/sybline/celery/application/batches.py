@@ -39,6 +39,9 @@ class OpenBatch:
 
     def add(self, task: OutgoingTask, producer: Any) -> None:
         """Publish a task, for which Celery has chosen this producer."""
+        # For a callback, Celery 5.7 turns kombu's retries off, and would itself repeat only the latest task.
+        if not task.options.get("retry"):
+            task.options["retry"] = task.call.get("retry", self.app.conf.task_publish_retry)
         if is_pipelined := self._can_pipeline(task):
             self._prepare(task)
         with self._sending():
@@ -65,9 +68,6 @@ class OpenBatch:
         serialize(task)
         if sent_chord.get() is not None:  # Backends count the finished parts, so a repeat would start the body early.
             task.options["headers"] = with_resend_key(task.options["headers"])
-        # For a callback, Celery 5.7 turns kombu's retries off, and would itself repeat only the latest task.
-        if not task.options.get("retry"):
-            task.options["retry"] = task.call.get("retry", self.app.conf.task_publish_retry)
 
     def flush(self) -> None:
         """Wait for all confirms, or raise the error of the batch."""

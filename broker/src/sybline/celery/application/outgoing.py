@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 from amqp.exceptions import MessageNacked
 from celery.app.task import Context
+from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.links import link_of
@@ -58,11 +59,16 @@ class OutgoingTask:
         producer.connection.transport_options.update(policy)  # kombu's first attempt to connect reads it there.
         return producer.connection.ensure(producer, attempt, **policy)
 
+    def _has_result(self, app: Any) -> bool:
+        """Return whether the task has run. After a lost connection, it can be reported as its own duplicate."""
+        read = getattr(app.backend, "_get_task_meta_for", None)  # The public method would flush the batch again.
+        return not (read is None or isinstance(app.backend, DisabledBackend)) and read(self.id)["status"] != "PENDING"
+
     def revoke(self, app: Any) -> None:
         """Store the result of a duplicate, so that nobody waits for it."""
         headers = self.options["headers"]
         # The copies of an occurrence share their id with the task that runs.
-        if not self.call.get("ignore_result") and SCHEDULE_HEADER not in headers:
+        if not self.call.get("ignore_result") and SCHEDULE_HEADER not in headers and not self._has_result(app):
             request = Context(id=self.id, correlation_id=self.id, reply_to=self.options.get("reply_to"))
             reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
             app.backend.mark_as_revoked(self.id, reason, request=request)

@@ -62,7 +62,9 @@ class JobRequest(Extension):
     def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-        if isinstance(error, (Ignore, Retry, Terminated, *self.task.throws)) and not isinstance(error, _NEVER_EXPECTED):
+        throws = self.task.throws or ()  # Celery also takes one class, or None.
+        expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
+        if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
             return self._inherited.on_failure(exc_info, *values, **options)
         setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
         with self._holding_ack(_describe_failure(error, exc_info.tb)):
