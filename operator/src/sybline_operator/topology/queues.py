@@ -236,7 +236,9 @@ def _plan_queue_changes(current: Definitions, resource: Resource, *, is_for_jobs
             kept = _pick_keys(kept, "routing_keys", *SIDES) | letters_options.to_keys()
             kept |= letters_options.non_limit_options()
     if spec.dead_letters or has.get("dead_letters") or letters in current.job_dead_letters:
-        wanted[letters] = kept | _pick_keys(lists, "consumers")
+        # An administrator may have restricted the failed jobs further, if the resource does not ask for their queue.
+        follows = spec.dead_letters or set(kept.get("consumers", ())) in (set(), set(has.get("consumers", ())))
+        wanted[letters] = kept | (_pick_keys(lists, "consumers") if follows else {})
     try:
         return list(plan_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:

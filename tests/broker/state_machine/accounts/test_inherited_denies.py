@@ -72,3 +72,9 @@ def test_dead_letters_of_jobs_follow_the_list_of_consumers_until_they_have_their
     log.do(c.SetQueueAccess(log.root, "salaries-dlq", (), ("role:ADMIN",)))
     log.do(c.SetQueueAccess(log.root, "salaries", (), ()))
     assert log.machine.access_list("salaries-dlq").consumers == ("role:ADMIN",)
+
+
+def test_dead_letters_of_jobs_never_gain_a_consumer_from_their_queue(log):
+    for consumers, kept in ((("root",), "root"), (("root", "role:ADMIN"), "root"), (("role:ADMIN",), "role:DENY")):
+        log.do(c.SetQueueAccess(log.root, "salaries", (), consumers))
+        assert log.machine.access_list("salaries-dlq").consumers == (kept,)

@@ -364,15 +364,26 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
 
     def change() -> AnyReply:
         letters = None if queue.declared.own.config.dead_letter else queue.dead_letters  # That of the job defaults.
-        if letters is not None and letters.consumers == queue.consumers and state.version >= versions.INHERITED_DENIES:
-            letters.mark_dirty()
-            letters.consumers = consumers
+        if letters is not None and consumers is not None and state.version >= versions.INHERITED_DENIES:
+            _restrict_consumers(letters, queue.consumers, consumers)
         queue.mark_dirty()
         queue.producers = producers
         queue.consumers = consumers
         return Done()
 
     return change
+
+
+def _restrict_consumers(letters: Queue, before: frozenset[str] | None, after: frozenset[str]) -> None:
+    """Remove from a dead-letter queue whom its source removes. It admits nobody new, as its list may be deliberate."""
+    if letters.consumers is None and before is None:
+        kept = after
+    elif letters.consumers is not None and before is not None and letters.consumers <= before:
+        kept = letters.consumers & after
+    else:
+        return
+    letters.mark_dirty()
+    letters.consumers = kept
 
 
 def _to_access_list(entries: tuple[str, ...]) -> frozenset[str] | None:

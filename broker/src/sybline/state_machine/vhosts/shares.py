@@ -69,9 +69,7 @@ def _count_per_user_roles(state: State, vhost: Vhost) -> int:
     return sum([per_user_role_name(user.name) in user.roles_in(vhost.number) for user in users])
 
 
-QUEUES: Final = SharedLimit(
-    "queues", lambda: limits.QUEUES_MAX, lambda _, vhost: len(vhost.queues), lambda state: len(state.queues)
-)
+QUEUES: Final = SharedLimit("queues", lambda: limits.QUEUES_MAX, lambda _, vhost: len(vhost.queues))
 EXCHANGES: Final = SharedLimit("exchanges", lambda: limits.EXCHANGES_MAX, lambda _, vhost: len(vhost.exchanges.named))
 BINDINGS: Final = SharedLimit(
     "bindings", lambda: limits.BINDINGS_MAX, lambda _, vhost: vhost.routing.bindings + vhost.exchanges.variants
