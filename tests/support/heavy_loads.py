@@ -320,6 +320,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.ChangeSchedule(root, "q", "nightly", "forget"))
         log.apply(c.CancelByKey(root, "q", bytes(16)))
         log.apply(c.FreeKey(root, "q", bytes(16)))
+        log.apply(c.RecordJobRuns(root, (), (), memoryview(b"")))
         log.apply(c.FreeLeasedKey(root, "q", bytes(16)))
         log.apply(c.RunNow(root, "q", ()))
         log.apply(c.Reschedule(root, "q", (), 1))

@@ -99,7 +99,7 @@ def test_every_command_has_help(command: list[str], capsys: pytest.CaptureFixtur
         (["srve"], "invalid choice: 'srve'"),
         (["serve", "--set", "log.level"], "'log.level' is not KEY=VALUE"),
         (["dev", "--members", "8"], "--members"),
-        (["dev", "--grpc-port", "x"], "'x' is not allowed; allowed: a whole number from 1 to 65535"),
+        (["dev", "--grpc-port", "x"], "'x' is not allowed; allowed: a whole number from 0 to 65535"),
         (["dev", "--nix"], "usage: sybline dev"),
         (["members", "list", "nix"], "usage: sybline members list"),
         (["consume", "q", "--count", "0"], "'0' is not allowed; allowed: a whole number from 1"),

@@ -20,6 +20,7 @@ async def test_job_is_cancelled_or_loses_its_key(api: Api, typed: Typed) -> None
     assert all(each in shown for each in ("replaced 1 by", "cancelled 1 by", "unique keys 1 taken"))
     assert await typed("queues free-key q b") == (0, "the key is free now")
     assert await typed("queues free-key q b") == (0, "the key was not taken")
+    assert await typed("queues cancel q b") == (0, "1 message cancelled")  # It still waits, and has that key.
     assert (await typed("queues cancel q b"))[0] == 1
 
 

@@ -32,7 +32,7 @@ APPLIED: dict[str, Json] = {
 VALID: dict[str, Json] = {
     "SyblineVhost": {"description": "new", "tags": ["a"], "defaultQueueType": "quorum", "limits": {"maxQueues": 1}},
     "SyblineUser": {
-        **{each: ["shop.new"] for each in ("publish", "consume", "manage", "configure")},
+        **{each: ["shop.new"] for each in ("publish", "consume", "manage", "configure", "celery")},
         "roles": ["CONSUMER"],
         "tags": ["monitoring"],
         "rotatePassword": "now",
