@@ -9,7 +9,7 @@ from celery.app.defaults import DEFAULTS
 from celery.exceptions import Ignore, Reject
 from celery.worker.request import Request
 from celery_packages import PACKAGES, start_packages
-from observing import BROKER_URL, IS_CONVERTED, OPTIONS, REDIS_URL, hold, meet, note, noted, work_briefly
+from observing import BROKER_URL, IS_CONVERTED, OPTIONS, REDIS_URL, hold, meet, note, noted, wait_for, work_briefly
 
 DEFAULTS.update(OPTIONS.get("defaults", {}))  # Unlike a setting, this leaves `setup` its choice.
 app = start_packages()("celery_app", broker=BROKER_URL, backend="django-db" if "results" in PACKAGES else REDIS_URL)
@@ -33,13 +33,17 @@ app.conf.update(
 )
 
 
-def on_signal(signal, sender=None, request=None, **_):
+def on_signal(signal, sender=None, request=None, task_id=None, **_):
     name = request.name if signal is signals.task_received else getattr(sender, "name", sender)
     note(f"hooks of {name}", signal.name)
     if signal is signals.task_prerun:
         note(f"runs of {name}")
+        # Celery stores RETRY after it has sent the retry, and could overwrite the result of a quick one.
+        if retries := sender.request.retries:
+            wait_for(lambda: len(noted(f"_ends of {task_id}")) >= retries)
     elif signal is signals.task_postrun:
         note(f"_ends of {name}")
+        note(f"_ends of {task_id}")
 
 
 for _name in ("received", "prerun", "postrun", "success", "failure", "retry", "revoked", "internal_error"):
