@@ -77,7 +77,7 @@ async def test_conflicting_definitions_file_is_reported_and_applied_once_the_con
     await defined.applied(1)
     await defined.cluster.stop_all()
     users = "users: {shop: {roles: [PRODUCER], password_file: shop.txt}}"
-    defined.file.write_text(f"queues: {{returns: {{max_priority: 3}}}}\n{users}")
+    defined.file.write_text(f"queues: {{returns: {{max_priority: 3, dead_letters: true}}}}\n{users}")
     defined.file.with_name("shop.txt").write_text("another")
     await defined.cluster.restart()
 

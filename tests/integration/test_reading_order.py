@@ -27,6 +27,7 @@ GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
     "docker.md",
     "finding-jobs.md",
     "jobs.md",
+    "on-call.md",
     "testing.md",
     "tutorials/celery.md",
 }
