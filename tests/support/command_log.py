@@ -154,6 +154,8 @@ PROCESS = b"process1"
 TARGETS = (("x", ""), ("y", "k1"), ("", "k2"), (BY_QUEUE_NAME, "b"))  # of dead letters
 PREAMBLE = 8  # commands that make people; none of them is a repeat
 
+_PARTS = versions.KNOWN + 2
+
 
 class CommandLog:
     """Writes one log; a state machine goes along, so that logins know credential epochs."""
@@ -202,7 +204,7 @@ class CommandLog:
         makers, weights = zip(*self._makers, strict=True)
         while len(self.log) < length:
             # The rules of each version apply to a part of the log, and those of the newest to the largest part.
-            if self._machine.version < min(versions.FIRST + 8 * len(self.log) // length, versions.KNOWN):
+            if self._machine.version < min(versions.FIRST + _PARTS * len(self.log) // length, versions.KNOWN):
                 self._append(RaiseVersion(self._machine.version + 1))
             if not self._able():
                 self._append(self._login("root"))

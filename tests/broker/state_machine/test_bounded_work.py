@@ -47,7 +47,16 @@ def grown(load, version=None):
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.BOUNDED)
 def test_work_per_log_entry_does_not_grow_with_the_size_of_the_state(load):
-    assert grown(load) == {}
+    # From version 9 on, this load no longer only waits. The next test has that.
+    is_split = load is heavy_loads.many_queues_wait_for_one_queue_of_a_large_fanout
+    assert grown(load, version=8 if is_split else None) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [LARGE // 10, LARGE])
+def test_dead_letters_that_pass_a_full_queue_cost_an_entry_at_most_one_atomic_fanout(size):
+    calls = count_calls(heavy_loads.many_queues_wait_for_one_queue_of_a_large_fanout, size)
+    assert max(calls.values()) <= max(CALLS_MAX, CALLS_PER_ITEM_MAX * size // 2)
 
 
 @pytest.mark.slow

@@ -93,9 +93,9 @@ async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, 
                     app.start_worker(*worker)
                 await send(names(COSTLY_SHAPES, "killed"))
                 await app.wait_until_empty(broker)
-                # With gevent, the whole worker dies, so nothing can report an error.
+                # With gevent, the whole worker dies, so only the broker can report an error.
                 assert await count_errors(cluster) == {
-                    "WorkerLostError" if pool == "prefork" else "": len(COSTLY_SHAPES)
+                    "WorkerLostError" if pool == "prefork" else "WorkerLost": len(COSTLY_SHAPES)
                 }
                 # The pool itself repeats a task whose process dies before it has reported the start.
                 assert all(

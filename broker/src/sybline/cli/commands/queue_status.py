@@ -69,7 +69,6 @@ def consumer_lines(queue: pb.Queue) -> list[str]:
 def _consumer_row(consumer: pb.Consumer, *, is_reader: bool) -> dict[str, str]:
     return {
         "CONSUMER": consumer.username or "-",
-        "NAME": consumer.client_name,
         "ADDRESS": consumer.address or "-",
         "MEMBER": consumer.member or "-",
         "KIND": f"{consumer.protocol.upper()} {_KINDS.get(consumer.kind, '')}".strip() or "-",
@@ -79,4 +78,5 @@ def _consumer_row(consumer: pb.Consumer, *, is_reader: bool) -> dict[str, str]:
         "SESSION": consumer.session,
         "READER": consumer.reader,
         "OUT/S": f"{consumer.rate:,.1f}" if consumer.HasField("rate") else "",
+        "NAME": consumer.client_name,
     }

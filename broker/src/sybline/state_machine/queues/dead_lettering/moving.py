@@ -24,6 +24,7 @@ from sybline.state_machine.streams import retention
 
 # A dead letter with a costly route counts as several moves, so that an entry routes no longer than a frame (R-7).
 _STEPS_PER_MOVE: Final = limits.FRAME_ROUTE_STEPS_MAX // limits.MOVES_PER_COMMAND_MAX
+_FULL_SCAN_WEIGHT: Final = 3  # A plan that may split a route does not stop at its first full queue.
 PLANNED_PER_MOVE: Final = 10  # Looking at this many targets, routing steps or keys takes as long as one move.
 
 
@@ -58,7 +59,8 @@ def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
 def planning_cost(state: State, queue: Queue, key: int) -> int:
     """Return the cost of routing a dead letter that cannot move, in units of one message move."""
     steps = dead_letter_routes.routing_cost(state, queue, key)
-    return (steps + len(dead_letter_routes.target_queues(state, queue, key) or ())) // PLANNED_PER_MOVE
+    weight = _FULL_SCAN_WEIGHT if state.version >= versions.SPLIT_ROUTES else 1
+    return (steps + weight * len(dead_letter_routes.target_queues(state, queue, key) or ())) // PLANNED_PER_MOVE
 
 
 def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, reason: str) -> DeadLetterInfo:
