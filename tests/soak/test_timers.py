@@ -18,7 +18,7 @@ from tests.support.cluster import ROOT
 SOURCE = ROOT / "broker/src/sybline"
 PAGE = (ROOT / "docs/internals/timers.md").read_text(encoding="utf-8")
 DURATION = r"\w+_M?S(?:_MAX|_BEFORE_V4)?"
-NO_TIMER = re.compile(r"PER_S|FOREVER|NEVER|(DAY|HOUR)_")  # Rates and units.
+NO_TIMER = re.compile(r"PER_S|FOREVER|NEVER|(DAY|HOUR|MINUTE)_")  # Rates and units.
 COMMANDS = ("backup", "cli", "migration")
 
 
@@ -26,6 +26,8 @@ def list_durations() -> Iterator[tuple[str, object]]:
     for path in SOURCE.rglob("*.py"):
         if (parts := path.relative_to(SOURCE).with_suffix("").parts)[0] not in COMMANDS:
             for name in re.findall(rf"^({DURATION})(?:: Final)? =", path.read_text(encoding="utf-8"), re.MULTILINE):
+                if NO_TIMER.search(name):
+                    continue
                 value = getattr(import_module(".".join(("sybline", *parts))), name)
                 yield name, max(value) if isinstance(value, tuple) else value
     for path in (SOURCE / "console/static").glob("*.js"):

@@ -47,10 +47,10 @@ CONSTANTS: Final[dict[str, dict[str, Any]]] = {
     "rest.app": {"_CORS_S": 2},
     "client.handlers": {"RETRY_DELAY_S": (0.5, 1.0)},
     "client.idempotent_publish": {"_KEYED_PUBLISH_S_MAX": 15.0},
-    "celery.countdowns": {"HELD_S": 1.0},
-    "celery.leases": {"WAIT_S_MAX": 4.0},
-    "celery.results": {"ABANDONED_MS": 3_000},
-    "celery.transport": {"EXPIRY_GRACE_S": 3.0},
+    "celery.transport.countdowns": {"HELD_S": 1.0},
+    "celery.transport.leases": {"WAIT_S_MAX": 4.0},
+    "celery.transport.results": {"ABANDONED_MS": 3_000},
+    "celery.transport.kombu_transport": {"EXPIRY_GRACE_S": 3.0},
     "console.troubles": {"REJECTED_WITHIN_S": 8, "LONG_PAUSE_S": 4},
     "console.history": {"_FORGOTTEN_S": 5.0},
     "console.sign_on_routes": {"_LOGIN_S": 20},
@@ -99,7 +99,7 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
     ),
     "ROUTINE_LOG_S": ("telemetry.losses.log_loss_counts", lambda found, _: any(e.reason == "expired" for e in found)),
     "WAIT_S_MAX": (
-        "celery.leases.Lease.settle",
+        "celery.transport.leases.Lease.settle",
         lambda self, how: (
             how.__name__ == "nack"
             and not (self.is_lost or self.subscription.is_cancelled)
