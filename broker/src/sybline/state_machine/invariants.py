@@ -216,7 +216,8 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
         return
     causes = state.waits.awaited_events(queue.number)
     assert bool(causes) == bool(queue.parked.messages), "exactly the queues with parked messages wait (D-4)"
-    if dead_letters.can_unpark(state, queue):
+    # The leader retries a queue that awaits its routing keys, even if no target needs them any more.
+    if wait_lists.ROUTING_KEYS not in causes and dead_letters.can_unpark(state, queue):
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
     for route, awaited in () if queue.parked.lanes is None else queue.parked.lanes.fifos_not_waiting_behind_others():
         first = queue.parked.first(route)

@@ -67,6 +67,11 @@ def plan_move(state: State, queue: Queue, key: int, size_bytes: int, info: DeadL
     return MovePlan(causes) if causes else plan
 
 
+def splits_routes(state: State) -> bool:
+    """Return whether a message can go to some queues of its route, and wait for the others."""
+    return state.version >= versions.SPLIT_ROUTES
+
+
 def _numbers(queues: Iterable[Queue]) -> Causes:
     return tuple([each.number for each in queues])
 
@@ -75,7 +80,7 @@ def _sort_targets(
     state: State, queue: Queue, key: int, size_bytes: int, targets: Iterable[Queue], rule: UniqueRule | None
 ) -> MovePlan:
     takers, skippers, duplicate_in, full = [], [], [], []
-    may_split = state.version >= versions.SPLIT_ROUTES
+    may_split = splits_routes(state)
     for each in targets:
         if uniqueness.drops_carried(state, each, rule):
             duplicate_in.append(each)

@@ -12,7 +12,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.queues import removal, side_tables, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import DUE, DeadLetterInfo, add_death
-from sybline.state_machine.queues.dead_lettering.move_plans import MovePlan, plan_move
+from sybline.state_machine.queues.dead_lettering.move_plans import MovePlan, plan_move, splits_routes
 from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.queue import Queue, add_count
@@ -59,7 +59,7 @@ def blocking_events(state: State, queue: Queue, first: ParkedRange) -> Causes:
 def planning_cost(state: State, queue: Queue, key: int) -> int:
     """Return the cost of routing a dead letter that cannot move, in units of one message move."""
     steps = dead_letter_routes.routing_cost(state, queue, key)
-    weight = _FULL_SCAN_WEIGHT if state.version >= versions.SPLIT_ROUTES else 1
+    weight = _FULL_SCAN_WEIGHT if splits_routes(state) else 1
     return (steps + weight * len(dead_letter_routes.target_queues(state, queue, key) or ())) // PLANNED_PER_MOVE
 
 
