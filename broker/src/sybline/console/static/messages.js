@@ -119,7 +119,7 @@ export function messageTable(name, onChange) {
 
   function begin() {
     if (!mayPeek) return setText(note, "You have no permission to peek at this queue's messages.");
-    if (!source) return;
+    if (!source) return showActions();
     list.clear();
     hint.hidden = true;
     searched = box.value;
@@ -168,6 +168,7 @@ export function messageTable(name, onChange) {
     hint,
     more,
   );
+  begin();
 
   /** Add the form with which a stream is browsed by offset or time. */
   function offerSeeking() {
