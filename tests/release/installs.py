@@ -116,7 +116,9 @@ def test_each_extra_is_tried():
 
 
 def test_broker_has_all_its_commands_and_the_broker_for_tests(broker_install):
-    broker_install.run("python", "import_all.py", "sybline", "sybline.celery", "sybline.dramatiq", "sybline.tracing")
+    with_pytest = (f"sybline.testing.{name}" for name in ("fixtures", "frameworks", "virtual_host"))
+    left_out = ("sybline.celery", "sybline.dramatiq", "sybline.tracing", *with_pytest)
+    broker_install.run("python", "import_all.py", "sybline", *left_out)
     assert broker_install.run("python", "use_testing.py") == "in memory\n"
 
 

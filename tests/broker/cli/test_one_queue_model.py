@@ -70,7 +70,8 @@ POLICY_FLAGS = (
     "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
     "--single-active-consumer --expires 1d --limits-exclude-unacked --drop-unroutable-dead-letters "
     "--paused --rate-limit 100/m --rate-burst 7 --max-unacked 20 --group-max-unacked 5 --consumer-timeout 3d "
-    "--unique-until delivery --unique-for 50s --group-rate-limit 30/h --group-rate-burst 4 --job-figures always"
+    "--unique-until delivery --unique-for 50s --group-rate-limit 30/h --group-rate-burst 4 --job-figures always "
+    "--job-history 1h"
 )
 
 
