@@ -14,7 +14,7 @@ import pytest
 
 from sybline.cli.main import build_parser
 from sybline_operator.json_object import Json
-from sybline_operator.plugin import kubectl
+from sybline_operator.plugin import kubectl, members, placement
 from sybline_operator.plugin.main import split_flags
 from sybline_operator.resource.pod_rules import BROKER
 from tests.support.certificates import Authority, write_material
@@ -205,6 +205,13 @@ def test_a_command_runs_in_the_pod_that_alone_has_its_file_or_server(
     assert (done.returncode, done.stdout, "runs in the pod" in done.stderr) == (0, f"{line}\n", True)
 
 
+@pytest.mark.parametrize(("may_write", "needed"), [(True, "/data/backups"), (False, "/data")])
+def test_a_new_backup_stays_off_the_members_volume_if_it_can(monkeypatch, may_write: bool, needed: str) -> None:
+    monkeypatch.setattr(os.path, "lexists", lambda path: path == Path("/"))
+    monkeypatch.setattr(os, "access", lambda *_: may_write)
+    assert dict(placement._list_missing_files([Path("/data/backups")])) == {"/data/backups": f"test -e {needed}"}
+
+
 def test_a_file_that_is_nowhere_is_reported_by_the_local_command(run: Run) -> None:
     done = run("orders definitions apply typo.yaml")
     assert (done.stdout, "typo.yaml" in done.stderr, "in the pod" in done.stderr) == ("", True, False)
@@ -215,6 +222,14 @@ def test_the_next_member_is_tried_if_one_does_not_respond(run: Run, tmp_path: Pa
     (tmp_path / f"{fault}-orders-1").touch()
     done = run(f"orders {line}")
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_line_that_arrives_in_parts_starts_no_second_member(run: Run, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(members, "_NEXT_S", HANG_S)
+    cluster = kubectl.Cluster.find(kubectl.Kubectl(), "orders")
+    script = members.start_script(cluster, "printf a; sleep 0.5; echo b", ["orders-1", "orders-0"])
+    script.close()
+    assert (script.first_line, sum(line.startswith("exec") for line in calls(tmp_path))) == (b"ab\n", 1)
 
 
 def test_the_errors_of_all_members_are_one_line_without_the_script(run: Run, tmp_path: Path) -> None:
@@ -251,6 +266,7 @@ def test_only_a_command_that_reads_standard_input_gets_it(run: Run, monkeypatch:
 
 
 def test_a_command_connects_again_when_its_relay_ends_and_stops_on_a_signal(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "lost-orders-0").touch()  # So the last relay is the one in use, even if it is slow to start.
     run("orders publish --create lasting one")
     command = [*PLUGIN, "orders", "consume", "lasting", "--count=9", f"--timeout={HANG_S}"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:

@@ -45,6 +45,8 @@ class Script:
     def close(self) -> None:
         self._process.kill()
         self._process.wait()
+        assert self._process.stderr is not None
+        self._process.stderr.close()
         self.socket.close()
 
 
@@ -56,17 +58,19 @@ def start_script(cluster: Cluster, text: str, pods: Sequence[str], timeout_s: fl
     untried, ends_s = list(pods), time.monotonic() + timeout_s
     errors = dict.fromkeys(pods, f"`kubectl exec` has not reached the member within {timeout_s:g} s")
     started: list[Script] = []
+    next_s = 0.0  # When the next pod is tried. A part of a line does not bring that forward.
     try:
-        while (untried or started) and time.monotonic() < ends_s:
-            if untried:
+        while (untried or started) and (now_s := time.monotonic()) < ends_s:
+            if untried and now_s >= next_s:
                 started.append(Script(cluster, untried.pop(0), text))
-            for script in select.select(started, [], [], _NEXT_S)[0]:
+                next_s = now_s + _NEXT_S
+            for script in select.select(started, [], [], (next_s if untried else ends_s) - now_s)[0]:
                 try:
                     if script.read():
                         started.remove(script)
                         return script
                 except PluginError as error:
-                    errors[script.pod] = str(error)
+                    errors[script.pod], next_s = str(error), 0.0
                     started.remove(script)
                     script.close()
     finally:

@@ -35,6 +35,7 @@ _PLACES: Final = {
 _PORTS: Final = {"http": 80, "https": 443, "amqp": 5672, "amqps": 5671}
 _LOGIN_VARIABLES: Final = ("SYB_PASSWORD", "SYB_TOKEN", "SYB_TOKEN_FILE", "SYB_PROFILE")
 _CONNECT_S: Final = 2
+_VOLUME: Final = Path("/data")
 
 
 def find_pod(cluster: Cluster, words: Sequence[str]) -> tuple[str, str] | None:
@@ -79,7 +80,10 @@ def _find_missing_extra(command: str, arguments: Namespace) -> str:
 def _list_missing_files(files: Sequence[Path]) -> Iterator[tuple[str, str]]:
     """Yield each file that is not here, with the condition under which it is a pod's."""
     for file in files:
-        if missing := [each for each in (file, *file.parents) if not os.path.lexists(each)]:
+        missing = [each for each in (file, *file.parents) if not os.path.lexists(each)]
+        if len(missing) > 1 and missing[-1] == _VOLUME and os.access("/", os.W_OK):
+            missing.pop()  # A new backup that can be written here must not fill the member's own volume.
+        if missing:
             # A file that the command will write belongs to the machine that has more of its directories.
             test = ("-e", missing[-1]) if file.is_absolute() else ("-f", file)
             yield str(file), shlex.join(["test", *map(str, test)])
@@ -103,7 +107,9 @@ def _list_unreachable_servers(arguments: Namespace, places: Iterator[str]) -> It
             if (url := urlsplit(place)).hostname and url.scheme in _PORTS:
                 servers.append([(url.hostname, url.port or _PORTS[url.scheme])])
     for addresses in servers:
-        for host, port in () if any(map(_is_reachable, addresses)) else addresses:
+        if any(map(_is_reachable, addresses)):
+            continue
+        for host, port in addresses:
             yield host, shlex.join(["timeout", str(_CONNECT_S), "bash", "-c", ':<>"$0"', f"/dev/tcp/{host}/{port}"])
 
 
