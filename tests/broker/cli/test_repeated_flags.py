@@ -1,7 +1,10 @@
 """A repeated flag is applied or rejected, never dropped."""
 
+import argparse
+
 import pytest
 
+from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.main import build_parser
 
 PARSER = build_parser(is_lazy=True)
@@ -25,6 +28,16 @@ def test_second_value_of_a_flag_that_selects_what_is_deleted_or_moved_is_rejecte
     with pytest.raises(SystemExit, match="2"):
         PARSER.parse_args(line.split())
     assert "give only one" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["purge", "redrive"])
+def test_no_filter_is_overridden_by_a_second_value(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    add_filter_flags(filters := argparse.ArgumentParser(add_help=False))
+    for flag in {each.option_strings[0] for each in filters._actions} - {"--header", "--state"}:  # These are lists.
+        values = ("failed", "waiting") if flag == "--job-state" else ("1h", "2h")
+        with pytest.raises(SystemExit, match="2"):
+            PARSER.parse_args(["queues", command, "q", *(f"{flag}={each}" for each in values)])
+        assert "give only one" in capsys.readouterr().err, flag
 
 
 @pytest.mark.parametrize(
