@@ -108,6 +108,15 @@ def test_key_of_release_0_8_stays_with_a_named_tenant_and_a_harmless_decorator(a
     assert take_headers(app)[KEY] == "sync:" + hashlib.sha256(b'{"account": "acme"}').hexdigest()[:32]
 
 
+def test_retry_of_a_redriven_task_does_not_count_as_redriven(app) -> None:
+    @app.task(bind=True, shared=False)
+    def flaky(self):
+        self.retry()
+
+    run(flaky, {"id": "1", "x-sybline-redriven": True, "own": 1})
+    assert take_headers(app).keys() & {"x-sybline-redriven", "own"} == {"own"}
+
+
 @pytest.mark.parametrize("sends_exceptions", [True, False])
 def test_retry_carries_its_own_error_only(app, sends_exceptions: bool) -> None:
     app.conf.broker_transport_options = {"send_exceptions": sends_exceptions}

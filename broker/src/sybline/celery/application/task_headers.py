@@ -11,7 +11,7 @@ from celery._state import _task_stack
 from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER
+from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, REDRIVEN_HEADER
 from sybline.amqp_codec.properties import (
     DELAY_HEADER,
     DELIVERY_COUNT_HEADER,
@@ -30,7 +30,14 @@ from sybline.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
 
 _ERROR_HEADER: Final = "x-exception-message"
-_DELIVERY_HEADERS: Final = (DELAY_HEADER, ETA_HEADER, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, "x-death")
+_DELIVERY_HEADERS: Final = (
+    DELAY_HEADER,
+    ETA_HEADER,
+    DELIVERY_COUNT_HEADER,
+    LAST_ATTEMPT_HEADER,
+    REDRIVEN_HEADER,
+    "x-death",
+)
 _RESEND_KEY_PREFIX: Final = "resend/"
 _RESEND_KEY_MS: Final = 300_000
 # The header and the arguments of the chord that is being sent.
