@@ -25,6 +25,7 @@ GROUP, SINGLE_CALLS, CLIENT_BACKLOG = 1_500, 60, 20_000  # tasks
 WARM_UP_SHARE = 0.1  # of a backlog
 SEEN_SHARE_MIN = 0.9  # A monitor that falls behind would leave its work out of the rate.
 LATE_ACKS, PREFETCH_1 = {"task_acks_late": True}, {"worker_prefetch_multiplier": 1}
+PREFETCH_4 = {"worker_prefetch_multiplier": 4}
 DURABLE = {"broker_transport_options": {"confirm_publish": True}, "task_default_queue_type": "quorum"}
 DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", TABLE), Row(f"sending a `group` of {GROUP:,}", "/s", TABLE)
 CLIENT_RATE = Row("a backlog on the Python client, without Celery", "/s", TABLE)
@@ -189,6 +190,7 @@ BATCHES = (
     Batch("celery-backlog", "running that backlog", GROUP),
     Batch("celery-10ms", "… of 10 ms tasks", 120, 0.01),
     Batch("celery-100ms", "… of 100 ms tasks", 20, 0.1),
+    Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 800, settings=PREFETCH_4),
 )
 CELERY = (
     *(Scenario(load.name, tuple(load.rows.values()), load.measure) for load in LOADS),
