@@ -211,5 +211,5 @@ def test_lock_files_have_hashes_and_no_urls(lock: str) -> None:
 
 def test_every_long_form_names_a_test_that_exists() -> None:
     for line in LONG_FORMS:
-        path, _, name = line.partition("::")
+        path, _, name = line.removeprefix("!").partition("::")
         assert f"def {re.split(r'[*[]', name)[0]}" in (ROOT / path).read_text(encoding="utf-8"), line
