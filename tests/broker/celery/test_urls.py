@@ -75,3 +75,24 @@ from kombu import Connection
 print(Connection("sybline://a").transport.driver_type)
 """
     assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=HANG_S) == "sybline\n"
+
+
+@pytest.mark.slow
+def test_fork_hook_with_a_thread_pool_works_although_the_transport_is_loaded_after_it() -> None:
+    """OpenTelemetry's TracerProvider has such a hook."""
+    program = """
+import concurrent.futures, os, signal
+from celery import Celery
+
+def in_child():
+    signal.alarm(30)
+    concurrent.futures.ThreadPoolExecutor().submit(int).result()
+
+os.register_at_fork(after_in_child=in_child)
+Celery(broker="sybline://a").connection().transport
+concurrent.futures.ThreadPoolExecutor  # Connecting loads it.
+if not os.fork():
+    os._exit(0)
+print(os.wait()[1])
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=HANG_S) == "0\n"

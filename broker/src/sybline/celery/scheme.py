@@ -5,6 +5,9 @@ declared as a dummy serializer, and registers the transport when imported. It mu
 with kombu imports it, whichever broker it uses. `_sybline_kombu.py` covers programs that load no serializers.
 """
 
+# The transport imports this module only when it connects. By then OpenTelemetry may have registered a fork hook that
+# uses a thread pool. Unless this module's own hook precedes that one, each forked process deadlocks.
+import concurrent.futures.thread  # noqa: F401
 from typing import Final
 
 from kombu.transport import TRANSPORT_ALIASES
