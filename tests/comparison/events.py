@@ -28,6 +28,8 @@ class Fleet:
     dead_letter_queue: str
     workloads: Sequence[str] = ()  # Those of the application's packages.
     faults: Sequence[str] = ()  # Workloads that only a converted worker of this pool handles as the manual says.
+    left_behind: Sequence[str] = COMMON  # Workloads that are queued when the package is taken out.
+    long_task: str = "long"
     workers: list[Process] = field(default_factory=list)
 
     async def send(self, *workloads: str, package: str = TESTED) -> Process:
@@ -117,8 +119,8 @@ async def shutdown(fleet: Fleet) -> None:
     """A worker gets SIGTERM during a task that outlasts the heartbeat timeout, and its successor starts."""
     sender = await fleet.send()
     await fleet.start_workers()
-    await sender.run("collect(); send('long')")
-    await fleet.side.wait_for_notes("runs of long")
+    await sender.run(f"collect(); send({fleet.long_task!r})")
+    await fleet.side.wait_for_notes(f"runs of {fleet.long_task}")
     fleet.workers[0].terminate()
     await asyncio.gather(fleet.start_workers(), asyncio.sleep(4 * HEARTBEAT_S))
     fleet.release_long_task()
@@ -140,7 +142,7 @@ async def removal(fleet: Fleet) -> None:
     await fleet.start_workers()
     await sender.run("collect()")
     await fleet.workers[0].stop()
-    await sender.run(f"send(*{COMMON})")
+    await sender.run(f"send(*{fleet.left_behind})")
     await fleet.start_workers(PLAIN)
     await sender.run("collect()")
 

@@ -83,7 +83,9 @@ def cover_pairs() -> list[Case]:
 def is_possible(case: Case) -> bool:
     if case.event is mixed_releases:  # The last release has faults with the others, and supports no older Celery.
         return (
-            case.pool != "spawn" and case.version >= "5.5" and case.packages in ("sentry once", "opentelemetry results")
+            case.pool != "spawn"
+            and case.version >= "5.5"
+            and case.packages in ("opentelemetry once", "opentelemetry results")
         )
     if case.event is half_converted and "batches" in case.packages:  # Two workers split a batch at random.
         return False
@@ -114,6 +116,8 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
         fleet.faults = ("failing", "unknown", *(() if "--pool" in flags else ("killed", "overdue")))
+        fleet.left_behind = (*events.COMMON, "postponed")
+        fleet.long_task = "blocking" if case.pool == "solo" else "long"
         await case.event(fleet)
         await fleet.finish()
 

@@ -103,8 +103,14 @@ def described(self):
     request = self.request
     if not request.retries:
         raise self.retry(countdown=0.1)
-    facts = (request.eta, request.expires, request.root_id == request.id, request.parent_id, request.reply_to)
+    eta = request.eta if IS_CONVERTED else request.eta or request.get("x-sybline-eta")  # `postponed` shows why.
+    facts = (eta, request.expires, request.root_id == request.id, request.parent_id, request.reply_to)
     return [request.get("color"), request.stamps, request.delivery_info["routing_key"], *map(bool, facts)]
+
+
+@task(bind=True)
+def postponed(self):
+    return bool(self.request.eta)
 
 
 @task(bind=True, unique=True, acks_late=True)
@@ -164,6 +170,7 @@ def overdue():
 
 together, brief, long = task(name="together")(meet), task(name="brief")(work_briefly), task(name="long")(hold)
 interrupted, waiting, lapsed = task(name="interrupted")(hold), echo("waiting"), echo("lapsed", unique=True)
+blocking = task(name="blocking")(hold)  # The long task of a solo worker.
 
 if "once" in PACKAGES:
     from celery_once import QueueOnce

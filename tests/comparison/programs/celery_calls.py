@@ -143,6 +143,14 @@ def long():
     yield tasks.long.delay()
 
 
+def blocking():
+    yield tasks.blocking.delay()
+
+
+def postponed():
+    yield tasks.postponed.apply_async(countdown=0.5)
+
+
 def once():
     yield from map(tasks.once.delay, (1, 2))
     note("second call of once", tasks.once.delay(1).state)
