@@ -17,6 +17,7 @@ from tests.integration.prometheus import expect, prometheus
 from tests.support import needs
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster, http_get
+from tests.support.schedules import occurrence
 from tests.support.waiting import wait_until, wall_clock_s
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -29,7 +30,7 @@ def write_job_rules(path, *, waits):
         rule if waits else {"alert": rule["alert"], "expr": re.sub(r"> (900|3600)$", "> 2", rule["expr"])}
         for group in yaml.safe_load(ALERTS.read_text())["groups"]
         for rule in group["rules"]
-        if "on-call.md" in rule["annotations"]["runbook_url"]
+        if rule["annotations"]["runbook_url"].startswith(("docs/on-call.md", "docs/periodic-jobs.md"))
     ]
     path.write_text(json.dumps({"groups": [{"name": "jobs", "rules": rules}]}))
     return path
@@ -60,6 +61,21 @@ async def pause_three_ways(broker, address):
     )
 
 
+async def report_occurrences(broker):
+    """Give each of these queues a schedule whose latest occurrences had these outcomes."""
+    now_ms = int(wall_clock_s() * 1000)
+    for name, next_s, outcomes in (
+        ("skipping", 3600, ("sent", "skipped")),
+        ("missed", 3600, ("sent", "missed")),
+        ("recovered", 3600, ("missed", "skipped", "sent")),
+        ("overdue", -120, ("sent",)),
+    ):
+        await broker.create_queue(name)
+        for due_ms, outcome in enumerate(outcomes, now_ms - 600_000):
+            headers = occurrence(0, now_ms + 1000 * next_s, scheduler="a", claim=due_ms, outcome=outcome)
+            await broker.publish(name, b"-", headers)
+
+
 async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
     with Cluster(tmp_path / "cluster", members=1) as cluster:
         await cluster.start_and_wait()
@@ -69,6 +85,7 @@ async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
             await broker.create_queue("nightly", dead_letters=True)
             await broker.create_queue("routed", dead_letter_routing_key="errors", max_attempts=1)
             await fill_healthy_queues(broker)
+            await report_occurrences(broker)
             await pause_three_ways(broker, cluster.addresses[0])
             with prometheus(cluster, tmp_path, write_job_rules(tmp_path / "rules.yaml", waits=False)) as url:
                 await expect(url, 'sybline_queue_due_messages{queue="nightly"}', [0])
@@ -87,6 +104,9 @@ async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
                         QueuePaused={"paused"},
                         GroupPaused={"tenant", "tenants"},
                         SchedulePaused={"paused"},
+                        ScheduleSkipping={"skipping"},
+                        ScheduleMissed={"missed"},
+                        ScheduleOverdue={"overdue"},
                     )
 
 
@@ -106,6 +126,7 @@ DUE, AGE = 'sybline_queue_due_messages{queue="q"}', 'sybline_queue_oldest_due_ag
 CONSUMERS, DELIVERED = 'sybline_queue_push_consumers{queue="q"}', 'sybline_messages_delivered_total{queue="q"}'
 RETRIES = 'sybline_job_retries_published_total{queue="q"}'
 ACKED, REQUEUED = (f'sybline_job_runs_total{{queue="q",outcome="{each}"}}' for each in ("acked", "requeued"))
+SKIPPED, MISSED = 'sybline_schedule_skipped_in_a_row{queue="q"}', 'sybline_schedule_missed_seconds{queue="q"}'
 # The value of each series in each minute, and the alerts that fire within the hour.
 HOURS = {
     "first failure": ({FAILED: "0x30 1x30"}, ["JobsFailing"]),
@@ -120,6 +141,9 @@ HOURS = {
     "one retry with a long countdown": ({RETRIES: "0x5 1x55", ACKED: "0x5 1x55", REQUEUED: "0x60"}, []),
     "short pause": ({'sybline_schedule_paused{queue="q"}': "1x50 stale"}, []),
     "forgotten pause": ({'sybline_schedule_paused{queue="q"}': "1x60"}, ["SchedulePaused"]),
+    "skipped runs behind two slow ones": ({SKIPPED: "1+1x13 stale 1+1x13 stale"}, []),
+    "skipping for a quarter of an hour": ({SKIPPED: "1x15 stale"}, ["ScheduleSkipping"]),
+    "missed run just before the next": ({MISSED: "_x30 3600 stale"}, ["ScheduleMissed"]),
 }
 
 
