@@ -398,6 +398,9 @@ async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_
     await page.get_by_role("link", name="Skipping (1 in a row)").click()
     row = page.get_by_role("row").filter(has_text="nightly")
     await expect(row.get_by_text("Skipping (1 in a row)")).to_be_visible()
+    await row.get_by_role("button", name="Resume").click()
+    await fill(page, "Resume", "nightly is resumed.")
+    await expect(row.get_by_text("On time")).to_be_visible()
     await row.get_by_role("link", name="Failed").click()
     await expect(page).to_have_url(re.compile(r"job.*shop\.report.*failed"))
 

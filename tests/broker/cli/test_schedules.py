@@ -11,6 +11,8 @@ from sybline import limits
 from sybline.cli.main import main
 from sybline.state_machine.commands import SetClock
 from sybline.telemetry.schedule_metrics import render_schedule_metrics
+from sybline.v1.queues_pb2 import ListSchedulesRequest
+from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN
 from tests.support.python_client import connect
 from tests.support.schedules import occurrence
@@ -119,6 +121,8 @@ async def test_overdue_schedule_has_a_metric_until_it_is_forgotten(api, send, ty
     page = render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
     assert page.endswith('gauge\nsybline_schedule_overdue_seconds{queue="q",schedule="nightly"} 120\n')
     assert "overdue by" in (await typed("schedules list"))[1]
+    listed = await ask(api.address, "Queues.ListSchedules", ListSchedulesRequest(needs_attention=True))
+    assert [each.name for each in listed.schedules] == ["nightly"]
     await typed("schedules forget q nightly")
     assert "nightly" not in (await typed("schedules list"))[1]
 

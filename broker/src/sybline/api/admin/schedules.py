@@ -18,6 +18,7 @@ from sybline.state_machine.replies import AnyReply
 from sybline.v1 import queues_pb2 as pb
 
 _SEPARATOR: Final = "\0"  # Between queue and schedule in a page token. No queue's name has it.
+_NEEDS_ATTENTION: Final = ("overdue", "missed", "skipping")
 
 
 class ScheduleMethods:
@@ -40,7 +41,12 @@ class ScheduleMethods:
         tables, now_ms = vhost.schedules(), vhost.wall_ms_at(self._log.now_ms())
         wanted = (each for each in tables if request.name in ("", each))
         queues = [each for each in wanted if vhost.may(call.caller.user, SeeInListing("queue", each))]
-        keys = sorted(queue + _SEPARATOR + name for queue in queues for name in tables[queue])
+        keys = sorted(
+            queue + _SEPARATOR + name
+            for queue in queues
+            for name, row in tables[queue].items()
+            if not request.needs_attention or row.status(now_ms) in _NEEDS_ATTENTION
+        )
         page, following = paginate_names(keys, request.page_size, request.page_token)
         pairs = (each.split(_SEPARATOR, 1) for each in page)
         listed = [_describe(queue, name, tables[queue][name], now_ms) for queue, name in pairs]

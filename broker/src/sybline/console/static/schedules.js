@@ -21,7 +21,7 @@ const COLUMNS = {
 };
 const ACTIONS = {
   Pause: ["ConfigureSchedule", { paused: true }, "paused", "Its runs are skipped until you resume it."],
-  Resume: ["ConfigureSchedule", { paused: false }, "resumed", "It runs again at its next time."],
+  Resume: ["ConfigureSchedule", { paused: false }, "resumed", "It runs at its next time, and its status is reset."],
   Forget: ["ForgetSchedule", {}, "forgotten", "Its counts and its pause are lost. A running scheduler adds it again."],
 };
 const TIME = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
@@ -60,6 +60,12 @@ function status(schedule) {
 const failuresLink = ({ job, vhost }) =>
   h("a", { href: pathOfWideSearch(`${job ? `${term("job", job)} ` : ""}state:failed`, vhost) }, "Failed");
 
+// Resuming also clears a missed or skipping status.
+function actionsOf({ paused, missed_at_ms: missed, skipped_in_a_row: skipped }) {
+  if (paused) return ["Resume", "Forget"];
+  return Number(missed) || Number(skipped) ? ["Resume", "Pause", "Forget"] : ["Pause", "Forget"];
+}
+
 const drawRow = (each) =>
   h(
     "tr",
@@ -68,14 +74,11 @@ const drawRow = (each) =>
     [each.last_run_at_ms, each.next_run_at_ms].map((ms) => h("td.wide", Number(ms) ? TIME.format(Number(ms)) : "–")),
     [each.runs, each.skipped, each.gaps].map((number) => h("td.n.wide", count(Number(number)))),
     h("td.text", status(each)),
-    h(
-      "td.do",
-      can("CreateQueue") && [each.paused ? "Resume" : "Pause", "Forget"].map((action) => actionButton(action, each)),
-    ),
+    h("td.do", can("CreateQueue") && actionsOf(each).map((action) => actionButton(action, each))),
   );
 
-async function listSchedules() {
-  const schedules = await listInVhosts((vhost) => listAll("Queues/ListSchedules", "schedules", {}, vhost));
+async function listSchedules(fields) {
+  const schedules = await listInVhosts((vhost) => listAll("Queues/ListSchedules", "schedules", fields, vhost));
   schedules.sort((a, b) => b.overdue_ms - a.overdue_ms || !troubleOf(a) - !troubleOf(b));
   return { schedules, total: schedules.length };
 }
@@ -101,8 +104,9 @@ export function troubledSchedules() {
     setText(title, `${count(troubled.length)} ${troubled.length === 1 ? "schedule needs" : "schedules need"} attention`);
     put(list, troubled.slice(0, OVERVIEW_MAX).map(drawTrouble));
   }
+  const load = () => listSchedules({ needs_attention: true });
   // The overview's other sections report a cluster that does not respond.
-  return { section, stop: watch(listSchedules, draw, { still: list, failed: () => {} }) };
+  return { section, stop: watch(load, draw, { still: list, failed: () => {} }) };
 }
 
 export function schedulesPage(main) {
@@ -110,7 +114,7 @@ export function schedulesPage(main) {
     note = h("p.none");
   main.append(h("header.head", h("h1", "Schedules")), h("section.card.table.dense", table(COLUMNS, rows), note));
   return watch(
-    listSchedules,
+    () => listSchedules({}),
     ({ schedules, total }) => {
       put(rows, schedules.slice(0, SHOWN_MAX).map(drawRow));
       setText(note, describeTotal(total));
