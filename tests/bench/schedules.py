@@ -20,7 +20,7 @@ async def measure(directory: Path) -> bool:
         for _ in range(3):
             beats.start()
         await wait_for(lambda: len(beats.seen) == SCHEDULES, what="all runs", deadline_s=240, poll_s=0.5)
-        await asyncio.sleep(2 * AIM_S)  # The other schedulers are still sending their copies.
+        await asyncio.sleep(2 * AIM_S)  # The other schedulers are still trying the same occurrences.
     lates_s = [at_s - due_s for runs in beats.seen.values() for _, at_s in runs.values()]
     print(f"{len(lates_s):,} runs of {SCHEDULES:,} schedules; the last after {max(lates_s):.1f} s (aim: {AIM_S} s)")
     return len(lates_s) == SCHEDULES and max(lates_s) <= AIM_S

@@ -4,6 +4,8 @@ import asyncio
 import os
 import random
 import sqlite3
+import subprocess
+import sys
 from collections import Counter
 from contextlib import closing
 from itertools import pairwise
@@ -13,7 +15,7 @@ import pytest
 from sybline.v1.queues_pb2 import ListSchedulesRequest
 from tests.support import releases
 from tests.support.admin_cli import ask
-from tests.support.beats import beside_cluster
+from tests.support.beats import APPLICATION, beside_cluster
 from tests.support.waiting import HANG_S, wait_for, wall_clock_s
 
 pytestmark = pytest.mark.integration
@@ -73,6 +75,26 @@ if __name__ == "__main__":
         )},
     }.items():
         PeriodicTask.objects.create(name=name, task="job", **fields)
+"""
+SEARCHES = """
+import celery.beat
+from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
+
+class InSchemas(DatabaseScheduler):
+    class Entry(ModelEntry):
+        def save(self):
+            super().save()
+
+    def all_as_schedule(self):
+        print("search")
+        return super().all_as_schedule()
+
+PeriodicTask.objects.exclude(name__in=("tomorrow", "yearly")).delete()
+celery.signals.beat_init.send(sender=(service := celery.beat.Service(app, scheduler_cls=InSchemas)))
+service.scheduler.schedule
+print("started")
+service.scheduler.tick()
+print(*sorted(service.scheduler.entry_runners))
 """
 
 
@@ -143,6 +165,13 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
         }
         listed = await ask(beats.cluster.addresses[0], "Queues.ListSchedules", ListSchedulesRequest())
         assert (listed.schedules[-1].name, listed.schedules[-1].next_run_at_ms % 86_400_000) == ("yearly", 0)
+
+
+@pytest.mark.slow
+def test_idle_entries_cause_no_search_through_all_schemas(tmp_path):
+    command, environment = [sys.executable, "-c", APPLICATION + DJANGO + SEARCHES], os.environ | {"BROKER": "memory://"}
+    output = subprocess.check_output(command, cwd=tmp_path, env=environment, stderr=subprocess.STDOUT, timeout=HANG_S)
+    assert output.endswith(b"started\ntomorrow yearly\n")
 
 
 @pytest.mark.slow

@@ -8,12 +8,13 @@ import pytest
 from celery import Celery, Task, beat
 from celery.schedules import crontab, schedule
 
+from sybline import schedule_headers
 from sybline.celery import setup
 from sybline.celery.beat import Scheduler
 from sybline.celery.beat.adapting import adapt_scheduler
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, SetClock
-from sybline.v1.queues_pb2 import ConfigureScheduleRequest
+from sybline.v1.queues_pb2 import ConfigureScheduleRequest, ForgetScheduleRequest
 from tests.broker.celery.kombu_programs import ADMIN_IN_URL
 from tests.support.admin_cli import ask
 from tests.support.amqp import serving_amqp
@@ -48,8 +49,8 @@ class Beats(ExitStack):
             await asyncio.to_thread(each.tick)
         return self.api.log.machine.queue("celery").counters.published
 
-    def row(self):
-        return self.api.log.machine.vhost(0).schedules()["celery"]["job"]
+    def row(self, queue="celery"):
+        return self.api.log.machine.vhost(0).schedules()[queue]["job"]
 
 
 @asynccontextmanager
@@ -61,7 +62,10 @@ async def serving_beats(scheme, version=versions.KNOWN):
 
 
 @pytest.fixture(params=[("amqp",), ("amqp", 8), pytest.param(("sybline",), marks=pytest.mark.slow)], ids=str)
-async def beats(request):
+async def beats(request, monkeypatch):
+    if 8 not in request.param:  # Times must come from fields. The member has already built its texts.
+        for each in ("CLUSTER_TIME_TEXT", "LAST_RUN_TEXT"):
+            monkeypatch.delattr(schedule_headers, each)
     async with serving_beats(*request.param) as made:
         yield made
 
@@ -80,9 +84,10 @@ async def test_new_schedule_sends_nothing_from_the_past_and_each_later_occurrenc
     assert await beats.runs_at(155, beats.start(period=10)) == 2, "nor does a changed one"
 
 
-async def test_outage_ends_with_the_latest_occurrence_and_a_short_interruption_with_all(beats):
+async def test_outage_ends_with_the_latest_occurrence_and_a_short_interruption_with_all(beats, caplog):
     running = beats.start(period=2)
     assert [await beats.runs_at(each, running) for each in (1, 7, 601)] == [0, 3, 4]
+    assert caplog.text.count("Giving up the runs of job") == 1
     assert (await beats.runs_at(901, beats.start(period=2)), beats.row().last_run_ms) == (5, START_MS + 900_000)
 
 
@@ -140,6 +145,15 @@ async def test_class_with_its_own_is_due_runs_once_despite_a_wrong_clock(beats, 
     assert [await beats.runs_at(each, *both) for each in (30, 57, 60, 63, 119, 120)] == [0, 0, 1, 1, 1, 2]
 
 
+async def test_class_with_its_own_is_due_goes_on_if_the_broker_returns_to_an_older_last_run(beats):
+    running = beats.start(Own(100))
+    assert [await beats.runs_at(each, running) for each in (10, 111)] == [0, 1]
+    await ask(beats.api.address, "Queues.ForgetSchedule", ForgetScheduleRequest(name="celery", schedule="job"))
+    async with connect(beats.api) as broker:  # As a backup of release 0.8.0 has it.
+        await broker.publish("celery", b"-", headers=occurrence(0, name="job", **{"last-run": START_MS}))
+    assert [await beats.runs_at(each, running) for each in (300, 350, 401)] == [2, 2, 3]
+
+
 async def test_class_that_ignores_its_last_run_makes_all_schedulers_wait(beats):
     class Always(schedule):
         def is_due(self, last_run_at):
@@ -171,7 +185,7 @@ async def test_latest_run_is_sent_after_any_outage_and_a_run_that_is_given_up_is
     assert [await claiming.runs_at(each, claiming.start(month_s)) for each in (10, 3 * month_s - 10)] == [0, 1]
     assert "Giving up the runs of job" in caplog.text
     assert await claiming.runs_at(3 * month_s + 70, claiming.start(month_s, beat_cron_starting_deadline=60)) == 1
-    assert (claiming.row().status(START_MS), "Giving up the run of job" in caplog.text) == ("missed", True)
+    assert (claiming.row().status(START_MS), "past beat_cron_starting" in caplog.text) == ("missed", True)
 
 
 class Killed(BaseException):
@@ -235,6 +249,20 @@ async def test_occurrence_without_a_task_is_applied_once_and_listed_as_skipping(
     assert (one.applied + other.applied, claiming.row().status(START_MS)) == (1, "skipping")
 
 
+async def test_removed_entry_is_not_overdue_in_the_queue_that_its_code_has_chosen(claiming):
+    class Rerouting(beat.Scheduler):
+        def apply_entry(self, entry, producer=None):
+            self.send_task(entry.task, producer=producer, queue="other")
+
+    await claiming.runs_at(10, running := claiming.start(kind=Rerouting))
+    await claiming.runs_at(60, running)
+    assert claiming.row().status(START_MS + 600_000) == "overdue"
+    running.schedule.clear()
+    await claiming.runs_at(70, running)
+    rows = claiming.row(), claiming.row("other")
+    assert [(each.runs, each.status(START_MS + 600_000)) for each in rows] == [(1, "no_next_run")] * 2
+
+
 async def test_is_due_of_a_subclass_can_hold_back_a_run(claiming):
     (running := claiming.start(kind=Several)).is_open = False
     assert [await claiming.runs_at(each, running) for each in (10, 60, 80)] == [0, 0, 0]
@@ -267,6 +295,14 @@ async def test_code_of_a_task_runs_only_for_an_occurrence_that_is_enqueued(claim
 async def test_applications_with_other_entries_do_not_block_each_other(claiming):
     both = claiming.start(), claiming.start(name="other")
     assert [await claiming.runs_at(each, *both) for each in (10, 60)] == [0, 2]
+
+
+async def test_due_entries_are_sent_in_one_cyclic_order_so_that_schedulers_rarely_meet(claiming):
+    (running := claiming.start()).schedule.clear()
+    for name in "cadbe":
+        running.add(name=name, task="job", schedule=60, options={"headers": {"customer": name}})
+    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 5]
+    assert await customers_in_queue(claiming) in "abcde" * 2
 
 
 async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():

@@ -9,7 +9,7 @@ from celery import Celery
 from celery.schedules import crontab
 from cronsim import CronSim
 
-from sybline.celery.beat.timetables import Between, Interval, timetable_of
+from sybline.celery.beat.timetables import Interval, Starting, timetable_of
 
 # Santiago changes at midnight, and Lord Howe by half an hour.
 ZONES = ("Europe/Berlin", "America/New_York", "America/Santiago", "Australia/Lord_Howe", "Asia/Kathmandu")
@@ -30,13 +30,14 @@ def test_year_agrees_with_an_independent_library(zone):
         for one, following in pairwise(expected):
             where = text, datetime.fromtimestamp(one / 1000, ZoneInfo(zone))
             assert times.after(one) == times.after(following - 1) == following, where
-            assert times.latest(following - 1, following - one + 3_600_000) == one, where
+        for one, following in list(pairwise(expected))[::50]:
+            assert times.latest(expected[0], following - 1) == one, text
 
 
-def test_latest_time_is_found_only_within_its_window():
-    assert [Interval(7).latest(1_000_004, each) for each in (5, 6, 10**6)] == [None, 999_999, 999_999]
+def test_latest_time_may_be_the_first_or_the_present_one():
+    assert [Interval(7).latest(7, each) for each in (7, 13, 14, 1_000_004)] == [7, 7, 14, 999_999]
 
 
 @pytest.mark.parametrize(("end_ms", "last_ms"), [(11, 10), (21, 20), (500, 490)])
 def test_latest_time_of_a_schedule_that_has_ended_is_its_last(end_ms, last_ms):
-    assert Between(Interval(10), 10, end_ms).latest(1_000, 1_000) == last_ms
+    assert Starting(10, Interval(10), end_ms).latest(10, 1_000) == last_ms

@@ -12,9 +12,9 @@ from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
 from sybline.celery import patches
 from sybline.celery.beat.clock import to_datetime
-from sybline.celery.beat.progress import EntryProgress
+from sybline.celery.beat.record import Record
 from sybline.celery.beat.scheduler import Scheduler
-from sybline.celery.beat.timetables import Between, Interval, Starting, Timetable, timetable_of
+from sybline.celery.beat.timetables import Interval, Starting, Timetable, timetable_of
 from sybline.clock import Clock
 
 _CLOCKED_HORIZON: Final = timedelta(minutes=15)  # The entries are read again every five minutes.
@@ -39,11 +39,11 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         models = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
         return models if self.__only_name is None else models.filter(name=self.__only_name)
 
-    def read_times(self, progress: EntryProgress) -> Timetable | None:
-        entry, state = progress.entry, progress.state
+    def read_times(self, key: str, record: Record) -> Timetable | None:
+        entry, state = record.entry, record.state
         if (model := getattr(entry, "model", None)) is None:
             return self.times_of(entry)
-        self.__read_history(progress.key, entry)
+        self.__read_history(key, record)
         if not model.enabled:
             return _NEVER
         # Each start saves the rows of `beat_schedule`, so the time of that says nothing about their first run.
@@ -53,15 +53,17 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         ):
             return self.times_of(entry)
         times = _times_of_row(entry, keeps_multiples=bool(state.sent_unclaimed))
-        if model.one_off and isinstance(times, Starting) and times.first_ms == state.due_ms != state.claimed_ms:
+        if model.one_off and isinstance(times, Starting) and times.first_ms == record.last_ms != state.claimed_ms:
             model.total_run_count = 1  # It was skipped, or its scheduler has died. `is_due` disables it.
         return times
 
-    def __read_history(self, key: str, entry: Any) -> None:
+    def __read_history(self, key: str, record: Record) -> None:
         """Read what other schedulers have saved. The package does not count that as a change of the entries."""
-        model = entry.model
+        entry, model = record.entry, record.entry.model
         if type(entry).save is ModelEntry.save:
             row = type(model)._default_manager.filter(pk=model.pk).first()
+        elif _is_idle(record, self.cluster_clock.now_ms()):  # The search below may cost a query for each schema.
+            return
         else:  # Only the subclass knows where the row is, for example in which schema.
             self.__only_name = model.name
             try:
@@ -109,12 +111,19 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
                 entry.is_due()  # This disables it.
 
 
+def _is_idle(record: Record, now_ms: int) -> bool:
+    """Return whether no run has been due, or been tried, since the entry's row was read."""
+    entry = record.entry
+    times = _times_of_row(entry, keeps_multiples=bool(record.state.sent_unclaimed))
+    is_unchanged = entry.last_run_at == entry.model.last_run_at and record.last_ms <= _last_run_ms(entry.model)
+    return is_unchanged and times is not None and (times.after(0) or 0) > now_ms
+
+
 def _times_of_row(entry: Any, *, keeps_multiples: bool) -> Timetable | None:
     """With `keeps_multiples`, an interval has the times that release 0.8.0 gives it, which ignore the last run."""
-    model, last = entry.model, entry.model.last_run_at
+    model, last_ms = entry.model, _last_run_ms(entry.model)
     start_ms, end_ms = _to_ms(model.start_time), _to_ms(model.expires) or math.inf
     saved_ms = round(model.date_changed.timestamp() * 1000)
-    last_ms = round((maybe_make_aware(last) if _stores_naive_utc() else last).timestamp() * 1000)
     if type(entry.schedule) is clocked:
         return Starting(max(_to_ms(entry.schedule.clocked_time), start_ms, saved_ms), None, end_ms)
     if (times := timetable_of(entry.schedule, last_ms)) is None:
@@ -124,7 +133,7 @@ def _times_of_row(entry: Any, *, keeps_multiples: bool) -> Timetable | None:
     if keeps_multiples and isinstance(times, Interval):
         times = Interval(times.period_ms, start_ms or (saved_ms if model.one_off else 0))
         if first_ms >= start_ms and not model.one_off:
-            return Between(times, max(start_ms, last_ms + 1), end_ms)
+            return Starting(times.after(max(start_ms - 1, last_ms)), times, end_ms, has_history=False)
         first_ms = times.after(max(start_ms - 1, saved_ms)) if model.one_off else start_ms
     elif isinstance(times, Interval):
         first_ms = max(start_ms, saved_ms) if first_ms < start_ms else first_ms
@@ -133,6 +142,11 @@ def _times_of_row(entry: Any, *, keeps_multiples: bool) -> Timetable | None:
         waits = keeps_multiples or (saved_ms < start_ms and first_ms < start_ms - _MINUTE_MS)
         first_ms = times.after(max(start_ms, saved_ms) - 1) if waits else max(start_ms, saved_ms)
     return _NEVER if first_ms is None else Starting(first_ms, None if model.one_off else times, end_ms)
+
+
+def _last_run_ms(model: Any) -> int:
+    last: datetime = maybe_make_aware(model.last_run_at) if _stores_naive_utc() else model.last_run_at
+    return round(last.timestamp() * 1000)
 
 
 def _stores_naive_utc() -> bool:

@@ -1,19 +1,38 @@
 """A beat scheduler of which any number can run. One claims an occurrence, and calls `apply_entry` (ADR-0057)."""
 
-from typing import Any
+import random
+from collections import deque
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any, Final
 
-from celery import beat
+from celery import Celery, Task, beat, uuid
+from celery.app.routes import MapRoute
 from kombu.common import ignore_errors
 
 from sybline.celery import patches
 from sybline.celery.application.sending import has_setup
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock
-from sybline.celery.beat.loop import ClaimLoop
-from sybline.celery.beat.progress import EntryProgress
+from sybline.celery.beat.record import Record
+from sybline.celery.beat.runner import RETRY_S, EntryRunner
 from sybline.celery.beat.timetables import Timetable, timetable_of
 from sybline.celery.links import link_of
+from sybline.celery.mixins import Extension
 from sybline.clock import Clock, SystemClock
+
+_SLEEP_S_MAX: Final = 5.0
+
+
+def _share_work(due: list[EntryRunner]) -> Iterator[EntryRunner]:
+    """Yield all entries in turn, but jump to a random one wherever another scheduler has been first."""
+    # All schedulers need the same order, and Celery's differs from process to process.
+    left, was_first = deque(sorted(due, key=lambda each: str(each.key))), False
+    while left:
+        if not was_first:
+            left.rotate(random.randrange(len(left)))
+        yield (runner := left.popleft())
+        was_first = runner.was_first
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
@@ -32,7 +51,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             raise TypeError("this scheduler needs an application with sybline.celery.setup(app)")
         patches.check("beat")
         self.cluster_clock = ClusterClock(clock or SystemClock())
-        self._claim_loop = ClaimLoop(self, app, self.cluster_clock, is_unchanged=type(self) is Scheduler)
+        self.claimant, self.entry_runners = uuid(), dict[str, EntryRunner]()
+        self.has_claims: bool | None = None  # None until the cluster has responded.
 
     def setup_schedule(self) -> None:
         super().setup_schedule()
@@ -42,9 +62,20 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         """Return the due times of an entry, or None if its schedule's class decides by itself."""
         return timetable_of(entry.schedule)
 
-    def read_times(self, progress: EntryProgress) -> Timetable | None:
+    def read_times(self, key: str, record: Record) -> Timetable | None:
         """Like `times_of`, for a subclass whose entries have a history that other schedulers change."""
-        return self.times_of(progress.entry)
+        return self.times_of(record.entry)
+
+    def is_one_publish(self, record: Record) -> bool:
+        """Return whether one task goes to the claim's queue, and nothing is saved. That task can end the claim."""
+        task, app = self.app.tasks.get(record.entry.task), self.app
+        return (
+            type(self) is Scheduler
+            and (task is None or task.__class__.apply_async is Task.apply_async)
+            and all(issubclass(x, Extension) or x is Celery for x in type(app).__mro__ if "send_task" in vars(x))
+            and all(isinstance(each, MapRoute) for each in app.amqp.routes)
+            and not record.route["exchange"]
+        )
 
     def apply_occurrence(self, entry: Any, ran_ms: int) -> None:
         """Do what Celery's `tick` does with a due entry."""
@@ -56,7 +87,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
-        return self._claim_loop.tick()
+        clock, runners, entries = self.cluster_clock, self.entry_runners, self.schedule
+        if clock.has_stepped():
+            runners.clear()
+        for key, entry in entries.items():
+            if key not in runners or runners[key].is_removed:
+                runners[key] = EntryRunner(self, key, entry)
+        for key, runner in runners.items():
+            runner.follow(entries.get(key))
+        now_ms, now_s = clock.now_ms(), clock.monotonic_s()
+        ready = [each for each in runners.values() if each.wait_s(now_ms, now_s) <= 0]
+        due = [each for each in ready if 0 < each.wake_ms <= now_ms]
+        others = [each for each in ready if not 0 < each.wake_ms <= now_ms]
+        for runner in chain(_share_work(due), others):
+            if not runner.attempt():
+                return RETRY_S[0]
+        now_ms, now_s = clock.now_ms(), clock.monotonic_s()
+        waits_s = (each.wait_s(now_ms, now_s) for each in runners.values())
+        return float(max(0.0, min(self.max_interval, _SLEEP_S_MAX, *waits_s)))
 
     def close(self) -> None:
         super().close()

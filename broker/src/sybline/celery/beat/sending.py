@@ -1,25 +1,21 @@
-"""What a scheduler publishes: claims, which carry no task, and the headers of the tasks that the application sends."""
+"""Where the tasks of an entry go, and the headers that they get."""
 
-import re
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Final
 
 from kombu.common import Broadcast
 from kombu.exceptions import EncodeError
 
 from sybline import schedule_headers as names
-from sybline.celery.links import link_of
 from sybline.celery.send_hook import send_hook
-from sybline.schedule_headers import ScheduleState
 
 TIMEOUT_S: Final = 5.0
 RECONNECT: Final = {"interval_start": 0.2, "interval_step": 0.2, "interval_max": 1}
-_TIMEOUTS: Final = {"timeout": TIMEOUT_S, "confirm_timeout": TIMEOUT_S}
+TIMEOUTS: Final = {"timeout": TIMEOUT_S, "confirm_timeout": TIMEOUT_S}
 # A task is retried through a failover, so that the application's code need not run again.
-_TASK_OPTIONS: Final = {**_TIMEOUTS, "retry": True, "retry_policy": {**RECONNECT, "max_retries": 8}}
+_TASK_OPTIONS: Final = {**TIMEOUTS, "retry": True, "retry_policy": {**RECONNECT, "max_retries": 8}}
 _TASK_IDS: Final = uuid.UUID("6f1f0c52-3b0e-4f6b-9a55-0d0a8c7e5b21")
 
 
@@ -36,39 +32,6 @@ def route_of(app: Any, entry: Any) -> dict[str, Any]:
     return {"exchange": exchange, "routing_key": key, "declare": [] if isinstance(queue, Broadcast) else [queue]}
 
 
-def publish_headers(producer: Any, route: dict[str, Any], headers: dict[str, Any]) -> ScheduleState | None:
-    """Publish without a task, and return the schedule's state if the broker denies that."""
-    if (link := link_of(producer.connection)) is None:
-        return None
-    fields: dict[str, Any] = {}
-
-    def on_return(error: Any, _exchange: str, _key: str, message: Any) -> None:
-        if error.reply_text == names.CLAIM_DENIED:
-            fields.update(message.headers)
-
-    handlers = getattr(producer.channel, "events", None)  # Only AMQP has returns.
-    handlers = set() if handlers is None else handlers["basic_return"]
-    handlers.add(on_return)
-    try:
-        send = partial(producer.publish, "", headers=headers, retry=False, **route, **_TIMEOUTS)
-        link.publish(producer.channel, send, needs_route=False)
-    except Exception as error:
-        if getattr(error, "reason", "") != names.CLAIM_DENIED:
-            raise
-        fields.update(vars(error)["metadata"])
-    finally:
-        handlers.discard(on_return)
-    return ScheduleState(*(int(fields[each]) for each in ScheduleState._fields)) if fields else None
-
-
-def read_version_8_error(error: Exception, known: ScheduleState) -> ScheduleState | None:
-    """Return the state with the time in an error of release 0.8.0, which sends no fields. Its texts cannot change."""
-    for field, text in (("clock_ms", names.CLUSTER_TIME_TEXT), ("due_ms", names.LAST_RUN_TEXT)):
-        if found := re.search(rf"{text}(\d+)", str(error)):
-            return known._replace(**{field: int(found[1])})
-    return None
-
-
 @dataclass(slots=True)
 class OccurrenceTasks:
     """Gives the tasks that the application sends for one occurrence the headers by which a queue drops their copies."""
@@ -81,8 +44,17 @@ class OccurrenceTasks:
     is_enqueued: bool = False
     error: Exception | None = None  # Celery's `apply_entry` only logs it.
 
-    def send(self, name: str, options: dict[str, Any], send: Callable[[dict[str, Any]], Any]) -> Any:
-        """Send one task; this is a `SendHook`."""
+    def capture(self, apply: Callable[[], None]) -> None:
+        """Call the application's code, and raise if one of its tasks must be sent again."""
+        token = send_hook.set(self._send)
+        try:
+            apply()
+        finally:
+            send_hook.reset(token)
+        if self.error is not None:
+            raise self.error
+
+    def _send(self, name: str, options: dict[str, Any], send: Callable[[dict[str, Any]], Any]) -> Any:
         if self.error is not None:  # A queue that has a later number would drop the retry of the failed task.
             raise self.error
         self.count += 1

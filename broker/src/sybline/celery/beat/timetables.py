@@ -5,6 +5,7 @@ They do not depend on a scheduler's start, so all schedulers compute the same on
 
 import copy
 from abc import ABC, abstractmethod
+from bisect import bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, tzinfo
@@ -24,21 +25,16 @@ _KNOWN_MODULES: Final = ("celery.schedules", "django_celery_beat.tzcrontab")
 class Timetable(ABC):
     """A series of due times."""
 
+    has_history = False  # If so, the entry's own last run says that all of them are owed.
+
     @abstractmethod
     def after(self, at_ms: int) -> int | None:
         """Return the first due time that is later than `at_ms`, or None."""
 
-    def latest(self, now_ms: int, within_ms: int) -> int | None:
-        """Return the last due time that has come, or None if it is `within_ms` ago or more."""
-        first = self.after(now_ms - within_ms)
-        if first is None or first > now_ms:
-            return None
-        end_ms = now_ms  # It is in [first, end_ms].
-        while (second := self.after(first)) is not None and second <= end_ms:
-            middle_ms = (second + end_ms) // 2
-            later = self.after(middle_ms)
-            first, end_ms = (later, end_ms) if later is not None and later <= end_ms else (second, middle_ms)
-        return first
+    def latest(self, first_ms: int, now_ms: int) -> int:
+        """Return the last due time that has come, given one that has."""
+        # It is the first moment whose next due time is still to come.
+        return first_ms + bisect_right(range(first_ms, now_ms), now_ms, key=lambda ms: self.after(ms) or now_ms + 1)
 
 
 @dataclass(frozen=True)
@@ -54,27 +50,15 @@ class Interval(Timetable):
 
 @dataclass(frozen=True)
 class Starting(Timetable):
-    """A due time that an entry's history says is owed, and the later ones of another timetable, before an end."""
+    """A first due time, and the later ones of another timetable, before an end."""
 
     first_ms: int
     later: Timetable | None
     end_ms: float
+    has_history: bool = True
 
     def after(self, at_ms: int) -> int | None:
         due_ms = self.first_ms if at_ms < self.first_ms else self.later.after(at_ms) if self.later else None
-        return due_ms if due_ms is not None and due_ms < self.end_ms else None
-
-
-@dataclass(frozen=True)
-class Between(Timetable):
-    """The due times of another timetable in [start, end)."""
-
-    times: Timetable
-    start_ms: int
-    end_ms: float
-
-    def after(self, at_ms: int) -> int | None:
-        due_ms = self.times.after(max(at_ms, self.start_ms - 1))
         return due_ms if due_ms is not None and due_ms < self.end_ms else None
 
 

@@ -143,6 +143,9 @@ class Schedule(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
     def after_publish(self, sent: Occurrence, now_ms: int) -> "Schedule":
         """Return the row with what any publish says about its sender. A message renews that scheduler's claim."""
         row = replace(self, job=sent.job or self.job, is_always_claimed=self.is_always_claimed and bool(sent.scheduler))
+        if sent.scheduler and sent.due_ms and not self.claim_end_ms:
+            # The claims go to another queue, and only that one learns when the entry changes or ends.
+            return replace(row, next_ms=0)
         if sent.due_ms == self.due_ms and not self.part:  # An unnumbered message is its whole occurrence.
             return row._without_claim(sent.due_ms, now_ms)
         if self.claimant and (sent.scheduler, sent.due_ms) == (self.claimant, self.claimed_ms):

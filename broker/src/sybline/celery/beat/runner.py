@@ -1,0 +1,199 @@
+"""Takes one entry through its steps: read, decide, claim, send, and report the outcome (ADR-0057)."""
+
+import logging
+import math
+from contextlib import ExitStack
+from typing import Any, Final
+
+from celery import schedules
+from celery.utils.time import maybe_make_aware
+
+from sybline import limits
+from sybline import schedule_headers as names
+from sybline.celery import patches
+from sybline.celery.beat.clock import ClusterClock, to_datetime
+from sybline.celery.beat.record import DeniedError, Record
+from sybline.celery.beat.sending import OccurrenceTasks, route_of
+from sybline.celery.beat.timetables import Timetable
+
+RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
+_DEADLINE_SETTING: Final = "beat_cron_starting_deadline"  # Celery's limit for late runs, in seconds.
+_OUTAGE_MS: Final = 15_000  # Through a shorter interruption, such as a failover, every occurrence is sent.
+_LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
+_UNCLAIMED_CATCH_UP_MS: Final = 3_600_000  # Without claims, a catch-up runs the application's code on a guess.
+_REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment has left, before the alert fires.
+_POLL_S: Final = 0.5  # While another scheduler has the claim.
+_WAIT_S_DEFAULT: Final = 5.0
+log = logging.getLogger(__name__)
+
+
+class EntryRunner:
+    """Runs one entry. Times in seconds are monotonic, and a missing time in milliseconds is 0."""
+
+    def __init__(self, scheduler: Any, key: str, entry: Any) -> None:
+        self._scheduler, self.key, self._record = scheduler, key, Record(scheduler, entry)
+        self._clock: ClusterClock = scheduler.cluster_clock
+        self._since_ms, self._schedule = self._clock.now_ms(), entry.schedule
+        deadline_s = scheduler.app.conf.get(_DEADLINE_SETTING)
+        self._deadline_ms = 0 if deadline_s is None else max(_OUTAGE_MS, int(1000 * float(deadline_s)))
+        self.wake_ms = self._failures = 0
+        self._refresh_s = self._retry_s = 0.0
+        self._owed: tuple[int, int] | None = None  # The last run and wait of an `is_due` that may say yes only once.
+        self.is_removed = False
+        self.was_first = False  # Its latest step has sent an occurrence.
+
+    def follow(self, entry: Any) -> None:
+        """Take the present entry, or None if it is removed. Celery replaces entries, and also their schedules."""
+        if entry is None or entry.schedule is not self._schedule:
+            self.wake_ms, self.is_removed = 0, entry is None
+        if entry is not None:
+            self._record.entry, self._schedule = entry, entry.schedule
+
+    def wait_s(self, now_ms: int, now_s: float) -> float:
+        return max(self._retry_s - now_s, min((self.wake_ms - now_ms) / 1000, self._refresh_s - now_s))
+
+    def attempt(self) -> bool:
+        """Take the next step. Return False if other entries would fail too."""
+        producer, self.was_first = None, False
+        try:
+            producer = self._scheduler.producer
+            self._step()
+        except DeniedError as denied:
+            return self._on_denied(denied.args[0])
+        except Exception as error:  # noqa: BLE001 - the scheduler's edge: one entry must not stop the others
+            self._scheduler.drop_connection()
+            if state := self._record.read_version_8_error(error):
+                return self._on_denied(state)
+            wait_s = RETRY_S[min(self._failures, len(RETRY_S) - 1)]
+            self._retry_s, self._refresh_s = self._clock.monotonic_s() + wait_s, 0.0
+            self._failures += 1
+            log.warning("beat: Cannot send %s, trying again in %g s: %r", self._record.entry.name, wait_s, error)
+            return producer is not None
+        self._failures = 0
+        return True
+
+    def _on_denied(self, state: names.ScheduleState) -> bool:
+        if state.clock_ms:
+            self._clock.correct(state.clock_ms)
+            self._owed = None
+            return False
+        if state == self._record.state:
+            self._retry_s = self._clock.monotonic_s() + _POLL_S
+        self._record.learn(state)
+        self.wake_ms = 0
+        return True
+
+    def _step(self) -> None:
+        record, is_refresh = self._record, self._refresh_s <= self._clock.monotonic_s()
+        record.report_outcome()
+        record.route = route_of(self._scheduler.app, record.entry)
+        if not record.has_claims:
+            record.probe(self._since_ms - (self._deadline_ms or _UNCLAIMED_CATCH_UP_MS))
+        elif is_refresh:
+            record.read()
+        if self.is_removed:
+            record.announce()
+            del self._scheduler.entry_runners[self.key]
+            return
+        times, now_ms = self._scheduler.read_times(self.key, record), self._clock.now_ms()
+        due_ms = self._first_pending_ms(times, now_ms) if times else record.state.claimed_ms
+        is_due, wait_ms = self._decide(times, due_ms, now_ms)
+        wake_ms = due_ms if now_ms < due_ms < now_ms + wait_ms else now_ms + wait_ms
+        if is_due and 0 < due_ms <= now_ms:
+            self._run(times, due_ms, now_ms)
+            wake_ms = 0
+        elif is_due:  # The application asks for a run that is in no timetable.
+            self._run(times, max(now_ms, record.last_ms + 1), now_ms)
+        elif times is None:
+            if is_refresh:  # Such a schedule has no next time, so only this keeps its record.
+                record.announce(last_ms=record.state.due_ms or self._last_run_ms())
+        elif due_ms != record.state.next_ms or (is_refresh and not record.has_claims):
+            record.announce(due_ms)
+        self.wake_ms = wake_ms
+        if is_refresh:
+            self._refresh_s = self._clock.monotonic_s() + _REFRESH_S
+
+    def _first_pending_ms(self, times: Timetable, now_ms: int) -> int:
+        """Return the first due time that is not done."""
+        state = self._record.state
+        # Without a history of its own, an entry owes only the runs that some scheduler has expected.
+        known_ms = 0 if times.has_history else min(self._since_ms, (state.next_ms or now_ms + 1) - 1)
+        return times.after(state.claimed_ms - 1 if state.claimed_ms else max(self._record.last_ms, known_ms)) or 0
+
+    def _last_run_ms(self) -> int:
+        """Return the broker's last run, or else the entry's own, which is usually the scheduler's start."""
+        if self._record.last_ms:
+            return self._record.last_ms
+        ago = self._scheduler.app.now() - maybe_make_aware(self._record.entry.last_run_at)
+        return max(1, self._clock.now_ms() - max(0, int(1000 * ago.total_seconds())))
+
+    def _decide(self, times: Timetable | None, due_ms: int, now_ms: int) -> tuple[bool, int]:
+        """Return whether the entry is due, and when to ask again. The application's `is_due` has the last word."""
+        last_ms = self._record.last_ms
+        if self._owed and self._owed[0] == last_ms:
+            return True, self._owed[1]
+        left_s = max(0, due_ms - now_ms) / 1000 if due_ms else _REFRESH_S
+        verdict = schedules.schedstate(not left_s, left_s or _WAIT_S_DEFAULT) if times or due_ms else None
+        is_due, wait_ms = self._ask(self._last_run_ms(), verdict)
+        if is_due and left_s:
+            # Code that is due even right after a run relies on the wait, which another scheduler may have begun.
+            if (left_ms := last_ms + wait_ms - now_ms) > 0 and self._ask(now_ms, verdict)[0]:
+                return False, left_ms
+            self._owed = last_ms, wait_ms
+        return is_due, wait_ms
+
+    def _ask(self, last_ms: int, verdict: Any) -> tuple[bool, int]:
+        """Call `is_due` with the cluster's time and last run. A `verdict` stands in for that of the schedule."""
+        entry, zone = self._record.entry, self._scheduler.app.timezone
+        with ExitStack() as lent:
+            lent.callback(setattr, entry, "last_run_at", entry.last_run_at)
+            entry.last_run_at = to_datetime(last_ms).astimezone(zone)
+            if verdict is not None:
+                lent.enter_context(patches.IS_DUE.applied(entry.schedule, lambda *_, **__: verdict))
+            if getattr(entry.schedule, "nowfun", True) is None:
+                lent.callback(setattr, entry.schedule, "nowfun", None)
+                entry.schedule.nowfun = lambda: to_datetime(self._clock.now_ms()).astimezone(zone)
+            is_due, wait_s = self._scheduler.is_due(entry)
+        return bool(is_due), math.ceil(1000 * (wait_s or _WAIT_S_DEFAULT))
+
+    def _is_outage(self, first_ms: int, now_ms: int) -> bool:
+        state = self._record.state
+        is_recent = now_ms - max(first_ms, state.claim_end_ms) <= _OUTAGE_MS and now_ms - first_ms <= _LAG_MS_MAX
+        return not (is_recent and (self._record.last_ms or state.next_ms))
+
+    def _run(self, times: Timetable | None, first_ms: int, now_ms: int) -> None:
+        """Claim and send the first pending occurrence, or after an outage the latest."""
+        record, name = self._record, self._record.entry.name
+        is_outage = times is not None and self._is_outage(first_ms, now_ms)
+        due_ms = times.latest(first_ms, now_ms) if times and is_outage else first_ms
+        next_ms = (times.after(due_ms) or 0) if times else 0
+        if not record.claim(due_ms, next_ms):
+            outcome = "skipped"
+        elif is_outage and next_ms and 0 < self._deadline_ms <= now_ms - due_ms:
+            text = "beat: Giving up the runs of %s from %s to %s, which are past %s"
+            log.warning(text, name, to_datetime(first_ms), to_datetime(due_ms), _DEADLINE_SETTING)
+            outcome = "missed"
+        else:
+            # Without claims, the runs from before this scheduler's start are only a guess.
+            if first_ms < due_ms and (record.has_claims or first_ms > self._since_ms):
+                log.warning("beat: Giving up the runs of %s since %s, except the latest", name, to_datetime(first_ms))
+            outcome = self._send(times, due_ms, next_ms, ran_ms=now_ms if is_outage else due_ms)
+        record.finish(due_ms, next_ms, outcome)
+
+    def _send(self, times: Timetable | None, due_ms: int, next_ms: int, *, ran_ms: int) -> str:
+        """Run the application's code. Return the outcome, or "" if the broker knows it from the task."""
+        record, entry, state = self._record, self._record.entry, self._record.state
+        headers = record.headers(next_ms) | {names.DUE_HEADER: due_ms}
+        if times is None and state.sent_unclaimed and (last_ms := state.due_ms or self._last_run_ms()) < due_ms:
+            headers[names.LAST_RUN_HEADER] = last_ms
+        if times and not (record.has_claims or times.has_history):
+            headers[names.CATCH_UP_HEADER] = due_ms <= self._since_ms
+        is_numbered = record.has_claims and bool(state.claimed_ms or not self._scheduler.is_one_publish(record))
+        tasks = OccurrenceTasks(entry.name, headers, self._clock.now_ms, is_numbered)
+        tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
+        # A scheduler without claims may have been faster, and then counts the run itself.
+        self.was_first = tasks.is_enqueued or not (tasks.count and state.sent_unclaimed)
+        self._scheduler.on_confirmed(entry, is_enqueued=self.was_first)
+        if tasks.is_enqueued:
+            return "sent" if is_numbered else ""
+        return "skipped"
