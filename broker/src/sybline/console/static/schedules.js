@@ -25,6 +25,7 @@ const ACTIONS = {
   Forget: ["ForgetSchedule", {}, "forgotten", "Its counts and its pause are lost. A running scheduler adds it again."],
 };
 const TIME = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
+const formatTime = (ms) => (Number(ms) ? TIME.format(Number(ms)) : "–");
 
 function actionButton(action, { queue, name, vhost }) {
   const [method, fields, result, text] = ACTIONS[action];
@@ -58,7 +59,7 @@ function status(schedule) {
 
 // Any queue may hold its dead letters.
 const failuresLink = ({ job, vhost }) =>
-  h("a", { href: pathOfWideSearch(`${job ? `${term("job", job)} ` : ""}state:failed`, vhost) }, "Failed");
+  h("a", { href: pathOfWideSearch(`${job ? `${term("job", job)} ` : ""}state:failed`, vhost) }, "Find failed runs");
 
 // Resuming also clears a missed or skipping status.
 function actionsOf({ paused, missed_at_ms: missed, skipped_in_a_row: skipped }) {
@@ -69,9 +70,16 @@ function actionsOf({ paused, missed_at_ms: missed, skipped_in_a_row: skipped }) 
 const drawRow = (each) =>
   h(
     "tr",
-    h("td.text", each.name, h("small.in", vhostOf(each)), h("div.links", failuresLink(each))),
+    h(
+      "td.text",
+      each.name,
+      h("small.in", vhostOf(each)),
+      h("small.where.narrow", `Last sent: ${formatTime(each.last_run_at_ms)}`),
+      h("small.where.narrow", `Next run: ${formatTime(each.next_run_at_ms)}`),
+      h("div.links", failuresLink(each)),
+    ),
     h("td.text.wide", h("a", { href: pathOf(each.queue, each.vhost) }, each.queue)),
-    [each.last_run_at_ms, each.next_run_at_ms].map((ms) => h("td.wide", Number(ms) ? TIME.format(Number(ms)) : "–")),
+    [each.last_run_at_ms, each.next_run_at_ms].map((ms) => h("td.wide", formatTime(ms))),
     [each.runs, each.skipped, each.gaps].map((number) => h("td.n.wide", count(Number(number)))),
     h("td.text", status(each)),
     h("td.do", can("CreateQueue") && actionsOf(each).map((action) => actionButton(action, each))),
