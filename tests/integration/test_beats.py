@@ -89,9 +89,9 @@ class InSchemas(DatabaseScheduler):
         print("search")
         return super().all_as_schedule()
 
-PeriodicTask.objects.exclude(name__in=("tomorrow", "yearly")).delete()
+PeriodicTask.objects.exclude(name__in=("expired", "tomorrow", "yearly")).delete()
 celery.signals.beat_init.send(sender=(service := celery.beat.Service(app, scheduler_cls=InSchemas)))
-service.scheduler.schedule
+service.scheduler.schedule["expired"].is_due()  # This disables it, and clears its last run.
 print("started")
 service.scheduler.tick()
 print(*sorted(service.scheduler.entry_runners))
@@ -171,7 +171,7 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
 def test_idle_entries_cause_no_search_through_all_schemas(tmp_path):
     command, environment = [sys.executable, "-c", APPLICATION + DJANGO + SEARCHES], os.environ | {"BROKER": "memory://"}
     output = subprocess.check_output(command, cwd=tmp_path, env=environment, stderr=subprocess.STDOUT, timeout=HANG_S)
-    assert output.endswith(b"started\ntomorrow yearly\n")
+    assert output.endswith(b"started\nexpired tomorrow yearly\n")
 
 
 @pytest.mark.slow

@@ -43,7 +43,8 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         entry, state = record.entry, record.state
         if (model := getattr(entry, "model", None)) is None:
             return self.times_of(entry)
-        self.__read_history(key, record)
+        if model.enabled:
+            self.__read_history(key, record)
         if not model.enabled:
             return _NEVER
         # Each start saves the rows of `beat_schedule`, so the time of that says nothing about their first run.
@@ -70,7 +71,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
                 row = getattr(self.all_as_schedule().get(key), "model", None)
             finally:
                 self.__only_name = None
-        model.enabled = model.enabled and row is not None and row.enabled
+        model.enabled = row is not None and row.enabled
         if row is not None and model.enabled:
             if row.last_run_at is None:
                 row.last_run_at = type(entry)(row, app=self.app).last_run_at if row.start_time else row.date_changed
