@@ -102,6 +102,15 @@ async def test_report_names_what_a_full_queue_has_rejected(scheme: str) -> None:
     await run(program, scheme, room=5)
 
 
+async def test_single_call_says_why_it_was_rejected() -> None:
+    def program(app, _log) -> None:
+        app.send_task("job")
+        with pytest.raises(NACKED, match="rejected the task job; its queue may be full"):
+            app.send_task("job")
+
+    await run(program, room=1)
+
+
 async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory() -> None:
     def send_and_fail(app) -> None:
         for number in range(500):

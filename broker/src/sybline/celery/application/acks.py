@@ -39,6 +39,7 @@ class AckQueue:
         self._wake_sockets = self._wake_sockets or socket.socketpair()
         self._wake_sockets[1].setblocking(False)
         self._hub.add_reader(self._wake_sockets[0], self._wake_sockets[0].recv, _WAKE_BYTES_MAX)
+        self._hub.on_tick.add(self._flush)  # An ack from a callback or a timer of the loop would wait for its sleep.
 
     def submit(self, send: Callable[..., object], *values: Any, **options: Any) -> None:
         """Have a frame sent. Any thread may call this."""
@@ -65,6 +66,8 @@ class AckQueue:
     def close(self) -> None:
         """Send what is pending, before the worker closes its connection."""
         self.flush_outside_loop()
+        if self._hub is not None:
+            self._hub.on_tick.discard(self._flush)
         sockets, self._wake_sockets = self._wake_sockets, ()
         for each in sockets:
             each.close()

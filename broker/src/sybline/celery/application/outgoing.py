@@ -47,9 +47,14 @@ class OutgoingTask:
             except (MessageNacked, *connection.channel_errors) as error:
                 if not (may_be_stored or isinstance(error, connection.connection_errors)):
                     self.state = "rejected"
+                if isinstance(error, MessageNacked):  # It has no text.
+                    raise self.nack_error() from None
                 raise
 
         self.state = "duplicate" if self.with_retries(producer, attempt)() else "stored"
+
+    def nack_error(self) -> Any:
+        return MessageNacked(f"the broker has rejected the task {self.name}; its queue may be full")
 
     def with_retries(self, producer: Any, attempt: Callable[[], Any]) -> Any:
         """Return a function that calls `attempt` as often as `Producer.publish` would, and reconnects in between."""

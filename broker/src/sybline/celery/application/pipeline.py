@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from amqp.exceptions import MessageNacked, RecoverableChannelError, RecoverableConnectionError
+from amqp.exceptions import RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import InconsistencyError, OperationalError
 from kombu.serialization import dumps
 from kombu.transport.pyamqp import Channel
@@ -158,7 +158,7 @@ class Pipeline:
             return
         task.state, self._has_refusals = "unconfirmed" if may_be_stored else "rejected", True
         if not is_acked:
-            self._rejection = MessageNacked(f"the broker has rejected the task {task.name}; its queue may be full")
+            self._rejection = task.nack_error()
         elif task.was_unroutable:
             self._rejection = InconsistencyError(NO_QUEUE_TEXT)
         else:
