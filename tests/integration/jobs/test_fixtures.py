@@ -48,7 +48,7 @@ def test_dramatiq(sybline_vhost, turn):
 @pytest.mark.parametrize("turn", range(2))
 def test_results(sybline_vhost, turn):
     sybline_vhost.use_celery(results)
-    with start_worker(results, perform_ping_check=False, shutdown_timeout=60):
+    with start_worker(results, perform_ping_check=False, shutdown_timeout=8):
         assert echo.delay(turn).get(timeout=60) == turn
 
 def test_arguments_and_errors(sybline_vhost):

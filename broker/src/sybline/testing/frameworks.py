@@ -9,11 +9,14 @@ import pytest
 
 # They override every other source of Celery's settings, and workers in child processes inherit them.
 _CELERY_VARIABLES: Final = ("CELERY_BROKER_URL", "CELERY_BROKER_READ_URL", "CELERY_BROKER_WRITE_URL")
+_WAKE_S: Final = 0.1
 
 
 @contextmanager
 def celery_at(app: Any, url: str) -> Iterator[None]:
     """Let an application use this broker for the duration of a block."""
+    from celery.contrib.testing.worker import test_worker_started
+
     for name, effect in (("task_always_eager", "no task would be sent"), ("broker_use_ssl", "the member has no TLS")):
         if app.conf[name]:
             raise ValueError(f"{name} is set, but {effect}: turn it off in the settings of this test")
@@ -22,11 +25,18 @@ def celery_at(app: Any, url: str) -> Iterator[None]:
             patch.setenv(name, url)
         _forget_connections(app)
         pool = app.pool
+        test_worker_started.connect(_keep_awake)
         try:
             yield
         finally:
+            test_worker_started.disconnect(_keep_awake)
             pool.force_close_all()
             _forget_connections(app)
+
+
+def _keep_awake(consumer: Any, **_: Any) -> None:
+    """An idle worker sleeps for ten seconds at a time, which is as long as `start_worker` waits for it to stop."""
+    consumer.timer.call_repeatedly(_WAKE_S, lambda: None)
 
 
 def _forget_connections(app: Any) -> None:
