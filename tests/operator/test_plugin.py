@@ -224,6 +224,12 @@ def test_the_next_member_is_tried_if_one_does_not_respond(run: Run, tmp_path: Pa
     assert (done.returncode, done.stderr) == (0, "")
 
 
+def test_top_waits_for_a_tunnel_that_connects_slowly(run: Run, monkeypatch) -> None:
+    monkeypatch.setenv("POD_VIEW", "s|^read -r|sleep 5; &|")
+    done = run("orders top")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_a_line_that_arrives_in_parts_starts_no_second_member(run: Run, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(members, "_NEXT_S", HANG_S)
     cluster = kubectl.Cluster.find(kubectl.Kubectl(), "orders")

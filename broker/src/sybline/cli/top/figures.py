@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from sybline.cli.commands.member_tables import describe_member, role_of, state_of
 from sybline.cli.member_client import CommandFailed, SessionRenewer
 from sybline.cli.output import format_duration, format_table
-from sybline.client.access import Access
+from sybline.client.access import CONNECT_S, Access
 from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
@@ -49,7 +49,8 @@ class ClusterPoller:
 
     def __init__(self, access: Access, prefix: str) -> None:
         """Watch the queues whose names begin with `prefix`, in `access.vhost`, or in all virtual hosts if it is ""."""
-        self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=_CALL_S, is_in_order=True)
+        call_s = _CALL_S + access.connect_s - CONNECT_S  # The tunnel of `kubectl sybline` can take longer to connect.
+        self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=call_s, is_in_order=True)
         self._keeper = SessionRenewer(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
         self._prefix = prefix
