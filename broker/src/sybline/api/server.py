@@ -110,6 +110,7 @@ class ApiServer:
             supervise(services.streams.limit_streams_on_low_disk(), name="disk guard of streams", die=self._die),
             supervise(services.activity.keep_reporting(), name="activity reports", die=self._die),
             supervise(services.job_figures.keep_reporting(), name="job figures", die=self._die),
+            supervise(services.history_merger.keep_merging(), name="merging of job histories", die=self._die),
             supervise(
                 supply_routing_keys(self.api_context.log, self.api_context.machine),
                 name="dead-letter keys",

@@ -1,18 +1,18 @@
 """Searches a job history from its newest record, without an index (ADR-0061). The caller checks the permission.
 
 Members append independently, so the stream is only roughly in the order of time, and the record of a retry may stand
-on either side of its run. A search therefore reads some seconds ahead of the batch that it evaluates.
+on either side of its run. A search therefore reads some seconds ahead of the chunk that it evaluates.
 """
 
 import asyncio
 import struct
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.delivery import job_records
-from sybline.delivery.job_records import RecordBatch, RetryRecord, RunRecord
+from sybline.delivery.job_records import Chunk, Place, RetryRecord, RunRecord
 from sybline.service.call import Call
 from sybline.service.jobs import MessageContent
 from sybline.service.message_filter import MessageFilter
@@ -21,17 +21,15 @@ from sybline.service.validation import invalid
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.streams.reads import JobHistory, StreamView
 from sybline.state_machine.streams.segments import RetainedRange
+from sybline.state_machine.vhosts.names import QueueKey
 
 _LATE_MS: Final = 10_000  # A record that was appended later than this is sorted as if it had ended so long before.
 _READ_AHEAD_MS: Final = 2 * _LATE_MS
 _SKEW_MS: Final = 1_000  # Between two members' estimates of the cluster's time.
 _SEEK_MARGIN_MS: Final = 3_600_000  # Far more than a member keeps a record in its buffer.
-_READ_BYTES: Final = 1 * limits.MIB
 _RECORDS_PER_TURN: Final = 500
 _CURSOR: Final = struct.Struct(">2Q3q")  # The stream, the offset at which reading continues, and a place.
-# The order of records: the log time of the end, the offset of the batch, and the number within that.
-_Place: TypeAlias = tuple[int, int, int]
-_NEWEST: Final[_Place] = (1 << 62, 0, 0)
+_NEWEST: Final[Place] = (1 << 62, 0, 0)
 
 
 class RunFilter(NamedTuple):
@@ -83,12 +81,15 @@ class HistorySearch:
         if cursor:
             self._continue_at(cursor)
         elif times.until_ms:
-            self._end = stream.seek(Start("time", times.until_ms + _SEEK_MARGIN_MS), 0)
+            # The first later message may be a merged one, which begins earlier. So the search ends at the second.
+            offset = stream.seek(Start("time", times.until_ms + _SEEK_MARGIN_MS), 0)
+            if second := stream.read(offset, 2, limits.BODY_BYTES_MAX)[1:]:
+                self._end = second[0].position
         self.first_cursor = _CURSOR.pack(history.number, self._end, *_NEWEST).hex()
         self.scanned = 0
         self._texts = [each.lower().encode() for each in wanted.texts if each and each.isascii()]
-        self._read: list[tuple[int, int]] = []  # The log time and the offset of each batch, newest first.
-        self._pending: deque[tuple[int, int, RecordBatch]] = deque()  # Likewise, those that are not evaluated yet.
+        self._read: list[tuple[int, int]] = []  # The first log time and the end of each chunk, newest first.
+        self._pending: deque[Chunk] = deque()  # Those that are not evaluated yet.
         self._retries: dict[str, list[RetryRecord]] = {}  # By the id of the job.
 
     def _stream(self) -> StreamView:
@@ -109,63 +110,43 @@ class HistorySearch:
         """Return up to `count` matches, newest first, and the cursor for the rest; "" if there is no rest."""
         now_s = asyncio.get_running_loop().time
         ends_s = now_s() + min(CALL_S, self._call.remaining_s() / 4)
-        found: list[tuple[_Place, RunRecord]] = []
+        found: list[tuple[Place, RunRecord]] = []
         while await self._read_ahead():
-            reached = (self._pending[0][0] + 1, 0, 0)  # All later records have been evaluated.
+            reached = (self._pending[0].last_ms + 1, 0, 0)  # All later records have been evaluated.
             # The next call reads `_LATE_MS` again, so a call must get further than that.
             is_over = now_s() >= ends_s and reached[0] < self._read[0][0] - 3 * _LATE_MS and reached < self._before
             if is_over or (len(found) > count and found[count - 1][0] > reached):
                 return self._end_page([each for each in found if each[0] > reached], count, reached)
             turn = self.scanned // _RECORDS_PER_TURN
-            found = sorted([*found, *self._evaluate(*self._pending.popleft())], reverse=True)[: count + 1]
+            found = sorted([*found, *self._evaluate(self._pending.popleft())], reverse=True)[: count + 1]
             if self.scanned // _RECORDS_PER_TURN > turn:
                 await self._scanner.wait_for_turn()
         return self._end_page(found, count, None)
 
     def _end_page(
-        self, found: list[tuple[_Place, RunRecord]], count: int, reached: _Place | None
+        self, found: list[tuple[Place, RunRecord]], count: int, reached: Place | None
     ) -> tuple[list[RunRecord], str]:
         runs = [run for _, run in found[:count]]
         if (before := found[count - 1][0] if len(found) > count else reached) is None:
             return runs, ""
-        end = next(offset + 1 for at_ms, offset in self._read if at_ms <= before[0] + _LATE_MS)
+        end = next(end for at_ms, end in self._read if at_ms <= before[0] + _LATE_MS)
         return runs, _CURSOR.pack(self._history.number, end, *before).hex()
 
     async def _read_ahead(self) -> bool:
-        """Read until the retries of the next batch are known. Return whether there is a next batch."""
-        pending = self._pending
-        while self._end > self._first and (not pending or pending[0][0] - pending[-1][0] < _READ_AHEAD_MS):
-            await self._scanner.wait_for_turn()
-            for at_ms, offset, batch in reversed(await self._read_slice()):
-                self._read.append((at_ms, offset))
-                pending.append((at_ms, offset, batch))
-                if batch.retries:
-                    self._learn_retries(job_records.decode_retries(job_records.decompress(batch.retries)))
+        """Read until the retries of the next chunk are known. Return whether there is a next chunk."""
+        pending, history = self._pending, self._history
+        while self._end > self._first and (not pending or pending[0].first_ms - pending[-1].first_ms < _READ_AHEAD_MS):
+            self._end, chunks = await read_chunks_before(
+                self._scanner, history.key, history.number, self._end, self._call.remaining_s()
+            )
+            self._first = max(self._first, self._stream().first_offset)  # Retention goes on.
+            for chunk in reversed(chunks):
+                self._read.append((chunk.first_ms, chunk.end))
+                pending.append(chunk)
+                if chunk.records.retries:
+                    self._learn_retries(job_records.decode_retries(job_records.decompress(chunk.records.retries)))
                     await self._scanner.wait_for_turn()
         return bool(pending)
-
-    async def _read_slice(self) -> list[tuple[int, int, RecordBatch]]:
-        ranges = self._take_last_ranges()
-        return [
-            (row.published_ms, row.position + at, job_records.decode_batch(row.bodies[at * row.size :][: row.size]))
-            async for read in self._scanner.streams.bodies.read(
-                self._history.key, ranges, within_s=self._call.remaining_s()
-            )
-            for row in read.rows
-            for at in range(row.count)
-        ]
-
-    def _take_last_ranges(self) -> list[RetainedRange]:
-        """Return the last unread batches that fit into one read. Discarded ones are left out."""
-        stream, ranges = self._stream(), list[RetainedRange]()
-        self._first = max(self._first, stream.first_offset)  # Retention goes on.
-        end, self._end = self._end, max(self._first, self._end - SLICE_MESSAGES)
-        offset = self._end
-        while offset < end and (more := stream.read(offset, end - offset, _READ_BYTES)):
-            if more[0].position < end:
-                self._end, ranges = offset, [each for each in more if each.position < end]
-            offset = more[-1].position + more[-1].count
-        return ranges
 
     def _learn_retries(self, retries: list[RetryRecord]) -> None:
         for each in retries:
@@ -174,19 +155,44 @@ class HistorySearch:
         errors = "\n".join({each.error for each in retries}).encode().lower()
         self._texts = [each for each in self._texts if each not in errors]  # A run gets the error of its retry.
 
-    def _evaluate(self, at_ms: int, offset: int, batch: RecordBatch) -> Iterator[tuple[_Place, RunRecord]]:
-        self.scanned += batch.count
-        encoded = job_records.decompress(batch.runs)
+    def _evaluate(self, chunk: Chunk) -> Iterator[tuple[Place, RunRecord]]:
+        """Yield the matches. The place of each has the log time at which it has ended."""
+        self.scanned += chunk.records.count
+        encoded = job_records.decompress(chunk.records.runs)
         if self._texts and not all(map(encoded.lower().__contains__, self._texts)):
             return
-        appended_ms = self._scanner.machine().log_time_converter.wall_ms_at(at_ms)
-        for number, run in enumerate(job_records.decode_runs(encoded)):
+        to_wall = self._scanner.machine().log_time_converter.wall_ms_at
+        for run, (at_ms, offset, number) in zip(job_records.decode_runs(encoded), chunk.list_places(), strict=True):
             if run.job_id in self._retries and run.outcome == "done":
                 _apply_retry(run, self._retries[run.job_id])
-            if self._wanted.accepts(run):
-                place = (at_ms - min(max(0, appended_ms - run.ended_ms), _LATE_MS), offset, number)
+            if offset < chunk.end and self._wanted.accepts(run):
+                place = (at_ms - min(max(0, to_wall(at_ms) - run.ended_ms), _LATE_MS), offset, number)
                 if place < self._before:
                     yield place, run
+
+
+async def read_chunks_before(
+    scanner: Scanner, key: QueueKey, number: int, end: int, within_s: float
+) -> tuple[int, list[Chunk]]:
+    """Read the last slice of a history before `end`. Return the offset where it begins, and its chunks in order.
+
+    Discarded batches are left out. A chunk that reaches beyond `end` gets that as its own.
+    """
+
+    def locate() -> list[RetainedRange]:
+        stream = scanner.machine().stream(number)
+        return [] if stream is None else stream.read_before(end, SLICE_MESSAGES)
+
+    await scanner.wait_for_turn()
+    if not (ranges := locate()):
+        return 0, []
+    rows = [row async for read in scanner.streams.bodies.read(key, ranges, within_s=within_s) for row in read.rows]
+    if len(rows) < len(ranges) and locate() != ranges:  # A merge has freed these bodies during the read.
+        return end, []
+    chunks = [each for row in rows for each in job_records.decode_chunks(row.bodies, row.position, row.published_ms)]
+    for each in chunks:
+        each.end = min(each.end, end)
+    return ranges[0].position, [each for each in chunks if each.offset < end]
 
 
 def _apply_retry(run: RunRecord, retries: list[RetryRecord]) -> None:

@@ -6,6 +6,7 @@ from sybline.service.activity import ActivityDirectory
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
+from sybline.service.history_merging import HistoryMerger
 from sybline.service.job_figures import JobFigures
 from sybline.service.permissions import PermissionOperations
 from sybline.service.scans import Scanner
@@ -26,6 +27,7 @@ class MemberServices:
         self.streams = StreamOperations(api_context, self.gate)
         scanned = _build_body_reader(api_context, budget.body_cache_bytes // 2, budget.entry_map_bytes // 8)
         self.scanner = Scanner(api_context, scanned, self.streams)
+        self.history_merger = HistoryMerger(api_context.log, self.scanner)
         self.directory = ConsumerDirectory(api_context)
         self.gate.multiplexer.jobs.name_worker = self.directory.client_name
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)

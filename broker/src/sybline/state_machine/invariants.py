@@ -158,9 +158,10 @@ def _check_counters(queue: Queue) -> None:
     left = counters.settled + counters.redriven + sum(counters.dead_lettered.values()) + sum(counters.removed.values())
     if (history := queue.history) is not None:
         history.check_invariants()
-        assert queue.retained == history.next_offset - history.first_offset == queue.total - queue.scheduled
+        assert queue.retained == sum(each.summary.messages for each in history.segments)
+        assert queue.retained == queue.total - queue.scheduled
         assert queue.retained_bytes == sum(each.summary.body_bytes for each in history.segments)
-        left += history.first_offset
+        left += history.next_offset - queue.retained
         left -= max(0, min(left + queue.total - came, counters.removed.get(LOST, 0)))  # These keep their offsets.
     assert came == left + queue.total, "every message is accounted for (G-3)"
 

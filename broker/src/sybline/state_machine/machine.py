@@ -77,6 +77,7 @@ _TRAFFIC = frozenset(
         commands.Ack,
         commands.LeaseMessages,
         commands.RecordJobRuns,
+        commands.MergeJobRuns,
     )
 )
 
@@ -175,6 +176,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteReader: streams.decide_delete_reader,
     commands.Replay: streams.decide_replay,
     commands.RecordJobRuns: job_history.decide_record_job_runs,
+    commands.MergeJobRuns: job_history.decide_merge_job_runs,
     commands.SetLowDiskCaps: streams.decide_set_low_disk_caps,
     commands.TrimStream: streams.decide_trim_stream,
     commands.EndGracePeriods: streams.decide_end_grace_periods,

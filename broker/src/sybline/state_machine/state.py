@@ -259,7 +259,8 @@ class State:
         """Index a queue by name, key and number, and add its bytes to its virtual host's usage."""
         self._set_queue_rules(queue)
         if queue.coverage is not None:
-            queue.key = job_history_key(queue.vhost, queue.name)
+            assert queue.history is not None
+            queue.key, queue.history.is_merged = job_history_key(queue.vhost, queue.name), True
             self.queues[queue.key] = self.numbers[queue.number] = self.streams[queue.number] = queue
             return
         vhost = self.vhosts[queue.vhost]

@@ -33,6 +33,7 @@ AnyCommand: TypeAlias = (
     | VhostCommand
     | StreamCommand
     | RecordJobRuns
+    | MergeJobRuns
 )
 
 for _command in get_args(AnyCommand):

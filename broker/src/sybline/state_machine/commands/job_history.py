@@ -1,4 +1,4 @@
-"""The command with which a member appends to job histories (Q-20)."""
+"""The commands with which members write job histories (Q-20)."""
 
 from typing import ClassVar, Literal, TypeAlias
 
@@ -31,3 +31,13 @@ class RecordJobRuns(Enqueue, frozen=True, tag=240):
     gaps: tuple[tuple[int, HistoryGap], ...] = ()  # New ones, with the numbers of their streams.
     since = JOB_HISTORY
     fields_since: ClassVar = dict.fromkeys(("streams", "process", "flushed", "gaps"), JOB_HISTORY)
+
+
+class MergeJobRuns(Enqueue, frozen=True, tag=241):
+    """Replace the batches in a closed segment of a job history with one message that has all their records."""
+
+    stream: int = 0
+    offset: int = 0  # These two identify the segment.
+    batches: int = 0
+    since = JOB_HISTORY
+    fields_since: ClassVar = dict.fromkeys(("stream", "offset", "batches"), JOB_HISTORY)

@@ -3,7 +3,7 @@
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from itertools import accumulate, islice, pairwise
+from itertools import accumulate, islice, pairwise, takewhile
 from operator import attrgetter
 from typing import Final
 
@@ -28,6 +28,7 @@ from sybline.util.binary import column_bytes, column_from_bytes
 # Retention deletes whole segments, so these are rules of apply.
 SEGMENT_RUNS: Final = 2_048
 _SEGMENT_BYTES: Final = 16 * limits.MIB
+_MERGED_SEGMENT_BYTES: Final = 256 * limits.KIB  # For a job history, whose segment must fit into one small message.
 _SEGMENT_MS: Final = 86_400_000
 _SEGMENTS_PER_RETENTION: Final = 16
 _TAIL_MS: Final = 1_000  # Readers at the tail get this long, however small the retention by bytes is.
@@ -110,6 +111,7 @@ class StreamHistory:
         "grace",
         "header_bytes",
         "held_at",
+        "is_merged",
         "last_batch",
         "next_offset",
         "read_ahead",
@@ -128,6 +130,7 @@ class StreamHistory:
         self.grace: GracePeriod | None = None
         self.header_bytes = 0  # Of all segments.
         self.counts_headers = False  # It follows from the state version.
+        self.is_merged = False  # It is a job history, so one message replaces those of each closed segment.
 
     @property
     def first_offset(self) -> int:
@@ -158,8 +161,10 @@ class StreamHistory:
         else:
             last = self.segments[-1].summary
             now_ms = max(now_ms, last.last_ms)  # The clock may have been set back.
-            if last.runs >= SEGMENT_RUNS or (
-                is_new_batch and _is_segment_full(last, now_ms, self.retention_of(options), capacity)
+            if (
+                last.runs >= SEGMENT_RUNS
+                or (self.is_merged and last.body_bytes >= _MERGED_SEGMENT_BYTES)
+                or (is_new_batch and _is_segment_full(last, now_ms, self.retention_of(options), capacity))
             ):
                 self.segments[-1].close()
                 self._open_segment(run, now_ms, last.ceiling)
@@ -168,6 +173,15 @@ class StreamHistory:
 
     def _open_segment(self, run: Run, now_ms: int, ceiling: int) -> None:
         self.segments.append(IndexSegment(SegmentSummary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
+
+    def replace_segment(self, segment: IndexSegment, run: Run) -> None:
+        """Put a run of the current entry in place of a closed segment. Its further offsets stay unused."""
+        at, old = bisect_left(self.segments, segment.summary.offset, key=_offset), segment.summary
+        new = self.segments[at] = IndexSegment(SegmentSummary(old.offset, old.first_ms, old.last_ms, run.position, 0))
+        new.append(run, old.last_ms)
+        new.close()
+        for later in self.segments[at + 1 :]:
+            later.summary.ceiling = new.summary.ceiling
 
     def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
         """Return when retention deletes the oldest segment, on the `State.timer_ms` clock, or None if not scheduled.
@@ -244,6 +258,14 @@ class StreamHistory:
             for at in range(max(0, bisect_right(self.segments, offset, key=_offset) - 1), len(self.segments)):
                 yield from self.segments[at].read(max(offset, self.segments[at].summary.offset))
 
+    def read_before(self, end: int, messages: int) -> list[RetainedRange]:
+        """Return the last messages before an offset, all of one segment. `end` may be an unused offset."""
+        if not (at := bisect_left(self.segments, end, key=_offset)):
+            return []
+        summary = (segment := self.segments[at - 1]).summary
+        start = max(summary.offset, min(end, summary.offset + summary.messages) - messages)
+        return list(takewhile(lambda each: each.position < end, segment.read(start)))
+
     def offset_at(self, time_ms: int) -> int:
         """Return the first retained offset appended at or after `time_ms`, or else the end of the stream.
 
@@ -292,8 +314,8 @@ class StreamHistory:
         """Raise AssertionError if the segments contradict each other."""
         offset = self.first_offset
         for each in self.read(offset):
-            assert each.position == offset, "offsets have no gaps"
-            offset += each.count
+            assert each.position == offset or (self.is_merged and each.position > offset), "only merges leave gaps"
+            offset = each.position + each.count
         assert offset == self.next_offset
         assert self.header_bytes == self.count_header_bytes()
         assert self.grace is None or self.first_offset < self.grace.end_offset, "a grace period ends with its messages"

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
-from sybline.state_machine.commands import HistoryGap, RecordJobRuns
+from sybline.state_machine.commands import HistoryGap, MergeJobRuns, RecordJobRuns
 from sybline.state_machine.declared.arguments import STREAM
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
@@ -19,6 +19,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
+from sybline.state_machine.streams.segments import IndexPage, Run
 
 _GAPS_MAX: Final = 64
 _JOINED_WITHIN_MS: Final = 60_000
@@ -77,6 +78,30 @@ def _append(state: State, stream: Queue, batch: MessageRange, process: int) -> N
     now_ms = state.calendar.wall_ms_at(state.now_ms)
     since_ms = min([each.since_ms for each in _gaps(stream) if _is_unflushed(each, process)], default=now_ms)
     _add_gap(stream, HistoryGap("alarm" if stream.is_capped_by_low_disk else "not_stored", 0, 0, since_ms, now_ms))
+
+
+def decide_merge_job_runs(state: State, meta: Meta, command: MergeJobRuns) -> Decision:
+    """Handle MergeJobRuns. It does nothing if the segment has been merged or deleted meanwhile."""
+    size = len(command.bodies)
+    # With fewer messages, the new page has another identity, so a repair cannot take a lagging peer's page for it.
+    if [(run.count, run.size_bytes) for run in command.runs] != [(1, size)] or command.batches <= 1:
+        raise ValueError("one message must replace several batches of a job history")
+    stream = state.streams.get(command.stream)
+    if stream is None or stream.coverage is None or (history := stream.history) is None:
+        return Done()
+    segment = history.segment_of(IndexPage(command.stream, command.offset, command.batches))
+    if segment is None or not segment.is_closed:
+        return Done()
+
+    def change() -> AnyReply:
+        stream.mark_dirty()
+        history.replace_segment(segment, Run(state.first_free_key, 1, size, size, 0, None))
+        stream.account_for_retained(1 - command.batches, size - segment.summary.body_bytes, 0)
+        stream.last_key = state.first_free_key
+        state.timers.trims.arm(stream)
+        return Done()
+
+    return change
 
 
 def _gaps(stream: Queue) -> list[HistoryGap]:

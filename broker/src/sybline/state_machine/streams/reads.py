@@ -98,6 +98,10 @@ class StreamView:
                 raise
         return found
 
+    def read_before(self, end: int, messages: int) -> list[RetainedRange]:
+        """Return the last messages before an offset, all of one segment, or raise DataDamaged."""
+        return self._history.read_before(end, messages)
+
     def reader(self, name: str) -> NamedReader | None:
         """Return the stored offset of a named reader."""
         return self._history.readers.get(name)
@@ -151,6 +155,21 @@ class StreamReads:
         assert found.coverage is not None
         is_damaged = LOST in found.read_only_counters.removed
         return JobHistory(found.key, found.number, found.coverage, found.options.retention_ms, found.bytes, is_damaged)
+
+    def unmerged_segments(self, number: int, batches_min: int) -> list[tuple[QueueKey, IndexPage]]:
+        """Return the closed segments with at least so many messages, if this stream is a job history."""
+        stream = self._state.streams.get(number)
+        if stream is None or stream.history is None or not stream.history.is_merged:
+            return []
+        return [
+            (stream.key, IndexPage(number, each.summary.offset, each.summary.messages))
+            for each in stream.history.segments[:-1]
+            if each.summary.messages >= batches_min
+        ]
+
+    def job_history_numbers(self) -> list[int]:
+        """Return the numbers of the streams that are job histories."""
+        return [number for number, each in self._state.streams.items() if each.coverage is not None]
 
     @property
     def stream_appends(self) -> int:
