@@ -141,7 +141,7 @@ class AmqpConsumer:
             ranges.append([position, position + messages])
 
     def set_error_text(self, position: int, error: str) -> None:
-        """Keep the error text for a message's nack or reject."""
+        """Keep the error text for a message's ack, nack or reject."""
         if len(self._error_texts) >= _ERROR_TEXTS_MAX:
             del self._error_texts[next(iter(self._error_texts))]
         self._error_texts[position] = describe_error(error)
@@ -149,6 +149,8 @@ class AmqpConsumer:
     def _buffer_with_error_text(self, verdict: Verdict, position: int) -> bool:
         """Buffer a nack or reject with its error text. Return False if it has none."""
         error = self._error_texts.pop(position, "")
+        if error and verdict == "ack":
+            self.consumer.note_ack_error(position, error)
         if not error or verdict not in ("requeue", "reject") or not self.consumer.uses_leases:
             return False
         holder, queue, ranges = self.consumer.holder, self.consumer.queue, (PositionRange(position, 1),)

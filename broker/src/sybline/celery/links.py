@@ -25,7 +25,7 @@ class BrokerLink(Protocol):
         """Give a queue the job defaults, or raise one of the transport's channel errors."""
 
     def set_error_text(self, message: Any, error: str) -> None:
-        """Set the error text for the reject that follows, without waiting."""
+        """Set the error text for the ack or reject that follows, without waiting."""
 
     def is_last_attempt(self, message: Any) -> bool:
         """Return whether requeuing a message would dead-letter it."""

@@ -174,6 +174,13 @@ SOFT_SHUTDOWN: Final = Patch(
     "It blocks the worker's loop, and its heartbeats, before any signal is sent.",
     since=(5, 5),
 )
+REVOKED: Final = Patch(
+    "worker",
+    "celery.worker.request:Request",
+    "_announce_revoked",
+    "Our subclass overrides this private method to tell the job history why, because the signal comes after the ack.",
+    ("reason", "terminated", "signum", "expired"),
+)
 RATE_LIMIT: Final = Patch(
     "worker",
     "celery.worker.consumer:Consumer",

@@ -125,6 +125,9 @@ class BlockingMessage(Delivered):
         """
         self._loop.run(self._message.reply, body, headers, timeout=timeout)
 
+    def _ack_as_failed(self, *, error: str, wait: bool = False) -> None:
+        self._send_ack_or_nack(partial(self._message._ack_as_failed, error), wait, None)
+
     def _describe_exception(self, error: BaseException) -> str:
         return self._message._describe_exception(error)
 

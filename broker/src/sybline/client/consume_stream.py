@@ -63,7 +63,7 @@ class ConsumeStream:
         self.returned: list[int] = []
         self.delays_ms: dict[int, int] = {}  # Of nacked messages.
         self.rejected: list[int] = []
-        self.errors: dict[int, str] = {}  # Of nacked and rejected messages.
+        self.errors: dict[int, str] = {}  # By message id.
         self.sends_exceptions = True  # The exception of a handler or a block becomes the error text of its nack.
         self.has_pending = asyncio.Event()
         self.is_ending = asyncio.Event()  # Set when the member will deliver no further message.

@@ -1,4 +1,4 @@
-"""The error texts that nacks and rejects carry."""
+"""The error texts that nacks, rejects and the acks of failed jobs carry."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -11,7 +11,10 @@ _REQUEST_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX * 3 // 4  # For all texts o
 
 
 def add_error_texts(request: pb.ConsumeRequest, errors: Mapping[int, str]) -> None:
-    """Add the text of each nacked and rejected range to a request. `errors` has them by message id."""
+    """Add the text of each range to a request. `errors` has them by message id."""
     bytes_max = _REQUEST_BYTES_MAX // len(errors)
-    for ranges, column in ((request.returned, request.return_errors), (request.rejected, request.reject_errors)):
+    columns = [(request.returned, request.return_errors), (request.rejected, request.reject_errors)]
+    if not errors.keys().isdisjoint(request.done.ids):
+        columns.append((request.done, request.done_errors))
+    for ranges, column in columns:
         column.extend(cut_to_bytes(errors.get(id_, ""), bytes_max) for id_ in ranges.ids)

@@ -121,6 +121,10 @@ class Message(Delivered):
         """
         return self._settle("rejected", timeout, 0, describe_error(error))
 
+    def _ack_as_failed(self, error: str, *, timeout: float | None = None) -> Confirmation:
+        """Ack a job that has not succeeded, with the text for its record in the job history."""
+        return self._settle("done", timeout, 0, error)
+
     def _describe_exception(self, error: BaseException | None) -> str:
         """Return the error text for an exception that the program did not pass itself, or "" if that is turned off."""
         return describe_error(error) if self._stream.sends_exceptions else ""
@@ -147,7 +151,7 @@ class Message(Delivered):
         if self._request or self._is_held:
             return confirmation
         stream = self._stream
-        if kind == "done" and not stream.acks_affect_publishes:
+        if kind == "done" and not (error or stream.acks_affect_publishes):
             self._send(kind)
         else:
             self._is_held = True

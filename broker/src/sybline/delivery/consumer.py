@@ -337,6 +337,10 @@ class Consumer:
         return False
 
     # --- acks and nacks ---
+    def note_ack_error(self, position: int, error: str) -> None:
+        """Note why a job has not succeeded, right before its ack."""
+        self._multiplexer.jobs.note_ack_error(self.key, self.holder.consumer, position, error)
+
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         """Ack, nack or reject messages.
 

@@ -247,8 +247,15 @@ class JobCounter:
         due_ms = due_ms if row.delivery.acquired_count == 1 else 0
         return RunRecord(name, job_id, row.routing.group, worker, copy, row.delivery.failures, due_ms, started_ms)
 
+    def note_ack_error(self, queue: QueueKey, holder: bytes, position: int, error: str) -> None:
+        """Have a run recorded as failed although it is acked, as Celery does with a revoked task."""
+        if (run := self.running.get((queue, holder), {}).get(position)) is not None and run.record is not None:
+            run.record.error = error
+
     def _record(self, run: _Run, outcome: int, error: str) -> None:
         if (record := run.record) is not None:
+            if record.error:
+                outcome, error = FAILED, record.error
             record.outcome, record.error, record.ended_ms = _OUTCOMES[outcome], error, self.recorder.now_ms()
             record.started_ms = min(record.started_ms, record.ended_ms)  # It may end before its eta.
             self.recorder.add(run.history, record)

@@ -27,7 +27,7 @@ class RunRecord(Struct, array_like=True, gc=False):
     due_ms: int  # It is 0 for a redelivery.
     started_ms: int
     ended_ms: int = 0
-    outcome: RunOutcome = "unknown"  # Any ack is "done" here. A search applies the `RetryRecord`s.
+    outcome: RunOutcome = "unknown"  # The ack of a retried run is "done" here. A search applies the `RetryRecord`s.
     error: str = ""
 
 

@@ -18,6 +18,7 @@ from sybline.api.messaging.consume_request import (
     CREDIT_MAX,
     check_consumer_timeout,
     encode_session_id,
+    note_ack_errors,
     parse_request,
     read_nacks_and_rejects,
     read_ranges,
@@ -251,6 +252,8 @@ class ConsumeStream:
             raise invalid("credit", text, prefetch, CREDIT_MAX)
         if credit_bytes and consumer.credit_bytes is None:
             raise invalid("credit_bytes", "byte credit can be granted only if the first request granted some")
+        if request.done_errors:
+            note_ack_errors(request, consumer, self._api_context.machine())
         if messages:
             self._last_with_acks = self._requests
             consumer.settle(self._requests, done, others)

@@ -54,6 +54,14 @@ def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer, state
     return commands
 
 
+def note_ack_errors(request: pb.ConsumeRequest, consumer: Consumer, state: StateReads) -> None:
+    """Pass on the error texts of a request's acks. The caller has bounded the number of their messages."""
+    errors = _parse_errors(request.done, request.done_errors, "done_errors", state)
+    for each in read_ranges(request.done, consumer.uses_leases):
+        for position in range(each.position, each.position + each.count):
+            consumer.note_ack_error(position, errors[each.position])
+
+
 def _parse_errors(ranges: pb.MessageRanges, errors: Sequence[str], field: str, state: StateReads) -> dict[int, str]:
     """Return the error text of each range by its first id, or {} if the request has none."""
     if not errors:

@@ -154,6 +154,11 @@ class JobConsumer(StoppingConsumer):
         if self.link is not None and self.sends_exceptions:
             ignore_errors(self, self.link.set_error_text, message, error)
 
+    def mark_failed(self, message: Any, error: str) -> None:
+        """Have the job history record the ack that follows as a failure."""
+        if self.link is not None:
+            ignore_errors(self, self.link.set_error_text, message, error if self.sends_exceptions else "No details")
+
     # --- prefetch ---
     @property
     def max_prefetch_count(self) -> int:

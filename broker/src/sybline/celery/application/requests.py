@@ -30,6 +30,7 @@ class JobRequest(Extension):
 
     _error_text = ""  # Set while Celery handles a failure.
     _is_ack_due = False
+    _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
     id: str
     task: Any
     message: Any
@@ -53,10 +54,15 @@ class JobRequest(Extension):
                 return self._inherited.revoked()
         return self._inherited.revoked()
 
+    def _announce_revoked(self, reason: str, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
+        with self._explaining_ack(f"TaskRevokedError: {reason}"):
+            return self._inherited._announce_revoked(reason, *values, **options)
+
     def on_timeout(self, soft: bool, timeout: float) -> Any:
-        if soft or deletes_failures(self.task, "acks_on_timeout"):
+        if soft:
             return self._inherited.on_timeout(soft, timeout)
-        with self._holding_ack(describe_error(TimeLimitExceeded(timeout))):
+        handling = self._explaining_ack if deletes_failures(self.task, "acks_on_timeout") else self._holding_ack
+        with handling(describe_error(TimeLimitExceeded(timeout))):
             return self._inherited.on_timeout(soft, timeout)
 
     def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
@@ -65,7 +71,9 @@ class JobRequest(Extension):
         throws = self.task.throws or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
-            return self._inherited.on_failure(exc_info, *values, **options)
+            text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info.tb)
+            with self._explaining_ack(text):
+                return self._inherited.on_failure(exc_info, *values, **options)
         setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
         with self._holding_ack(_describe_failure(error, exc_info.tb)):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
@@ -76,7 +84,7 @@ class JobRequest(Extension):
                 self._inherited.on_failure(exc_info, *values, **options)
                 has_failed = True
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
-                self._inherited.acknowledge()
+                self._send_ack(self._error_text if has_failed else "")
         return None
 
     def _on_process_lost(self, *values: Any, **options: Any) -> bool:
@@ -107,11 +115,25 @@ class JobRequest(Extension):
                 self.reject(requeue=False)
             self._error_text, self._is_ack_due = "", False
 
+    @contextmanager
+    def _explaining_ack(self, error_text: str) -> Iterator[None]:
+        """Send an error text with Celery's ack, so that the job history does not show the task as done."""
+        self._ack_error = error_text
+        try:
+            yield
+        finally:
+            self._ack_error = ""
+
     def acknowledge(self) -> None:
         if self._error_text:
             self._is_ack_due = True
         else:
-            self._inherited.acknowledge()
+            self._send_ack(self._ack_error)
+
+    def _send_ack(self, error_text: str) -> None:
+        if error_text and self._job_queue and not self.acknowledged:
+            self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text)
+        self._inherited.acknowledge()
 
     def reject(self, requeue: bool = False) -> None:
         if self._error_text and not self.acknowledged:

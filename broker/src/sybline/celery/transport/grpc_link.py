@@ -41,7 +41,7 @@ class GrpcLink:
 
     def set_error_text(self, message: Any, error: str) -> None:
         if isinstance(lease := message.channel.unacked.get(message.delivery_tag), Lease):
-            lease.error = error
+            lease.error, lease.has_failed = error, True
 
     def is_last_attempt(self, message: Any) -> bool:
         lease = message.channel.unacked.get(message.delivery_tag)

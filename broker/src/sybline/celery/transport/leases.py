@@ -30,6 +30,7 @@ class Lease:
         self.since_s = clock.monotonic_s()
         self.expired: list[BlockingMessage] = []  # earlier deliveries
         self.error = ""  # why its task has failed
+        self.has_failed = False  # `setup` has set the error, so it is no `Retry` or `Ignore`, and an ack sends it too
 
     @property
     def is_lost(self) -> bool:
@@ -38,8 +39,8 @@ class Lease:
 
     def settle(self, how: Callable[..., None]) -> None:
         """Call `how` (`BlockingMessage.ack`, `nack` or `reject`), unless one of them was already called."""
-        if self.error and how is not BlockingMessage.ack:
-            how = partial(how, error=self.error)
+        if self.error and (self.has_failed or how is not BlockingMessage.ack):
+            how = partial(BlockingMessage._ack_as_failed if how is BlockingMessage.ack else how, error=self.error)
         if self.subscription.begin_settling(self):
             with suppress(AckError, ClosedError):  # the client logs that, and the message is delivered again
                 self._send(how, wait=False)
