@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -16,6 +17,7 @@ from tests.support.console_scene import PAGES, log_in, open_shop, serve_console,
 from tests.support.job_scene import fail_a_job, run_jobs
 
 FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
+FAILED_AT: Final = datetime(2030, 1, 31, 8, 12, 38, tzinfo=UTC)  # As in the example of docs/job-page.md.
 QUALITY: Final = 80
 DESK, PHONE = ViewportSize(width=1280, height=800), ViewportSize(width=390, height=800)
 # What moved while the page was built may be drawn a fraction of a point beside its place. So everything is drawn anew.
@@ -66,9 +68,10 @@ async def _picture_the_jobs(browser: Browser) -> None:
 
 async def _picture_a_job(browser: Browser) -> None:
     async with serving_amqp(cluster_id="shop-production") as amqp, serve_console(amqp.api) as address:
+        amqp.api.log.advance(FAILED_AT.timestamp() - amqp.api.clock.wall_ms() / 1000)
         job_id, page = await fail_a_job(amqp), await open_page(browser, address)
         await page.clock.set_fixed_time(amqp.api.clock.wall_ms() / 1000 + 180)
-        await page.set_viewport_size(DESK | {"height": 860})
+        await page.set_viewport_size(DESK | {"height": 900})
         await page.goto(f"/job?name=shop&id={job_id}")
         await log_in(page)
         await page.mouse.move(0, 0)

@@ -66,7 +66,7 @@ function drawFinished(run) {
     ["Worker", run.worker],
     ["Job id", run.job_id],
   ];
-  const note = h("p.soft", "No message of this job was found, and the history keeps no arguments.");
+  const note = h("p.soft", "This job was found only in the history, which keeps no arguments.");
   return h("section.card.whole", h("dl.pairs", pairs(facts)), drawError(run, "Why it failed"), note);
 }
 
