@@ -1,5 +1,6 @@
 """docs/job-page.md on the command line: states, causes, workers, times, rescheduling and warnings."""
 
+import asyncio
 import json
 import math
 import random
@@ -9,6 +10,7 @@ from datetime import UTC, datetime
 import pytest
 
 from sybline.cli.commands.filter_flags import parse_time_ms
+from sybline.cli.main import main
 from sybline.service import job_warnings, scans
 from sybline.telemetry import job_counts
 from sybline.v1 import accounts_pb2
@@ -104,11 +106,44 @@ async def test_failures_are_selected_by_time_and_paged_newest_first(api, broker,
     [
         ("--since 1h --until 2h", "until must be later than since"),
         ("--job-state done", "the states are waiting"),
+        ("--job-state running", "add --unacked"),
     ],
 )
 async def test_condition_that_can_select_nothing_is_an_error(broker, typed, flags, error):
     status, said = await typed(f"queues purge q {flags} --yes")
     assert (status > 0, error in said) == (True, True)
+
+
+async def test_run_now_rejects_a_state_that_has_no_due_time(broker, typed):
+    assert "only scheduled and delayed" in (await typed("queues run-now q --job-state waiting --yes"))[1]
+
+
+async def test_purge_of_waiting_jobs_spares_one_that_became_due_after_their_count(api, broker, typed):
+    await send(broker, "a", delay=5)
+    await send(broker, "b")
+    fields = {"name": "q", "filter": {"job_state": "waiting"}}
+    counted = await broker._call("Queues.FindMessages", pb.FindMessagesRequest(**fields), 60)
+    api.log.advance(6)
+    await broker._call(
+        "Queues.PurgeMatching", pb.PurgeMatchingRequest(cursor=counted.progress.first_cursor, **fields), 60
+    )
+    assert await list_ids(typed, "q") == "a"
+
+
+async def test_job_that_no_worker_knows_is_retrying(broker, typed):
+    await send(broker, "a", {"x-sybline-unknown-ms": "1000"}, delay="1d")
+    assert await list_ids(typed, "q --job-state retrying") == "a"
+
+
+async def test_reader_of_dead_letters_sees_a_failed_job_without_its_history(api, broker, typed, monkeypatch, capsys):
+    await fail(broker, "a")
+    await typed("roles create support --allow PeekQueue:q-dlq")
+    await api.add_user("ann", "support")
+    monkeypatch.setenv("SYB_PASSWORD", "ann")
+    await asyncio.to_thread(main, f"queues job q-dlq a --output json --server {api.address} --user ann".split())
+    shown = json.loads(capsys.readouterr().out)
+    assert shown["state"] == "failed"
+    assert shown["notes"][-1].startswith("The history was not searched")
 
 
 @pytest.mark.parametrize("text", ["2030-01-31T08:00", "0", "", "yesterday"])
@@ -151,6 +186,7 @@ async def test_jobs_are_flagged_while_they_lack_a_worker_retry_or_run_long(api, 
     for queue, headers in (("misrouted", {"task": "mail"}), ("plain", {})):
         await broker.create_queue(queue)
         await broker.publish_many(queue, [b""] * 150, headers=headers)
+        await broker.publish(queue, b"", headers, ttl="1d")
     assert (await warnings()).count("at least 100 waiting without a worker") == 1
 
 

@@ -9,6 +9,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, D
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY, RETAINED, SCHEDULED
+from sybline.unknown_jobs import WAITED_HEADER
 
 WAITING, RUNNING, RETRYING, FAILED = "waiting", "running", "retrying", "failed"
 # The states that the message of a job can have, by the state of the job.
@@ -32,7 +33,7 @@ def read_job_state(message: _Message, content: MessageContent) -> str:
     # A message that has expired into an exchange has usually only waited there.
     if message.state == PARKED or (info and (info.route is None or info.reason in (DELIVERY_LIMIT, DISCARDED))):
         return FAILED
-    if count_failed_attempts(message, content):
+    if count_failed_attempts(message, content) or content.header(WAITED_HEADER):
         return RETRYING
     return SCHEDULED if message.state in POSSIBLE_STATES[SCHEDULED] else WAITING
 

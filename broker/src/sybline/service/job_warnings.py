@@ -11,6 +11,7 @@ from sybline.service.message_filter import CountedField, MessageFilter, find_cou
 from sybline.service.scans import Scan
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, READY, SCHEDULED
 from sybline.state_machine.reads.statistics import QueueStats
+from sybline.telemetry.work_metrics import is_for_delays
 
 SAMPLE_MESSAGES: Final = 2_000  # For each queue and kind of warning. Reading them takes about 40 ms.
 _LONG_FACTOR: Final = 3  # Times the p95 of the last hour.
@@ -57,8 +58,8 @@ class WarningFinder:
                 *await self._find_long_runs(queue, p95_ms),
                 *await self._find_retries(queue),
             ]
-        # A worker turns the figures on, so the queue that never had one lacks them. One with a TTL may be a delay.
-        if queue.options.job_figures == "never" or queue.expiring:
+        # A worker turns the figures on, so the queue that never had one lacks them.
+        if queue.options.job_figures == "never" or is_for_delays(queue):
             return []
         return [each for each in await self._find_unserved(queue) if each.job]
 

@@ -163,11 +163,6 @@ class MessageContent:
         """Return the id of the job, or "" if it has none."""
         return cut_to_bytes(self._read(self._find_framework()[0].id), limits.COUNTED_VALUE_BYTES_MAX)
 
-    def is_retry(self) -> bool:
-        """Return whether its framework has published this message to retry a job."""
-        place = self._find_framework()[0].retries
-        return bool(place) and self._read(place) not in ("", "0")
-
     def retries(self) -> int:
         """Return how often its framework has published the job again."""
         place = self.framework().retries

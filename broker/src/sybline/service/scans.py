@@ -212,7 +212,7 @@ class Scan:
     async def batches(self, wanted: MessageFilter, fields: Sequence[CountedField] = ()) -> AsyncIterator[list[Match]]:
         """Like `slices`, for a change: sparse matches are joined, because each batch costs a commit."""
         # Spare those that have become due since the start: a count has not included them.
-        if wanted.states and SCHEDULED not in wanted.states:
+        if wanted.possible_states and SCHEDULED not in wanted.possible_states:
             self._bounds = self._bounds._replace(scheduled=0)
         batch: list[Match] = []
         async for matches in self.slices(wanted, fields, spares_arrivals=True):

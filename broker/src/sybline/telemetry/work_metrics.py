@@ -31,6 +31,11 @@ def render_work_metrics(series: Iterable[tuple[str, Sequence[QueueStats]]], now_
     return render_family(_DUE, counts) + render_family(_DUE_AGE, ages)
 
 
+def is_for_delays(queue: QueueStats) -> bool:
+    """Return whether a queue's messages only wait to expire into an exchange."""
+    return queue.options.routes_dead_letters and queue.expiring >= queue.ready > 0 and not queue.counters.settled
+
+
 def _expects_workers(queue: QueueStats) -> bool:
     """Applications build dead-letter and delay queues from ordinary ones, so only their use tells them apart."""
     options, counters = queue.options, queue.counters
@@ -38,5 +43,4 @@ def _expects_workers(queue: QueueStats) -> bool:
         return True
     if queue.stream is not None or queue.source or queue.delays_for or options.is_temporary:
         return False
-    is_for_delays = options.routes_dead_letters and queue.expiring >= queue.ready > 0 and not counters.settled
-    return not is_for_delays and queue.dead_letters_held <= counters.published
+    return not is_for_delays(queue) and queue.dead_letters_held <= counters.published

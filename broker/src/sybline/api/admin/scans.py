@@ -21,7 +21,7 @@ from sybline.service.audit import ScanAudit
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
-from sybline.service.job_states import POSSIBLE_STATES
+from sybline.service.job_states import POSSIBLE_STATES, RUNNING, WAITING
 from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
 from sybline.service.message_filter import (
@@ -227,7 +227,7 @@ def _read_run_filter(request: pb.RunMatchingRequest) -> MessageFilter:
         raise invalid("count", "count selects no messages; leave it out to run all that match")
     if request.all == bool(given.ByteSize()):
         raise invalid("filter", "give a filter with a condition, or set all, but not both")
-    if given.session or not set(given.states) <= set(_WAITING_STATES):
+    if given.session or given.job_state in (WAITING, RUNNING) or not set(given.states) <= set(_WAITING_STATES):
         raise invalid("filter", "only scheduled and delayed messages can be run now, but the filter selects others")
     given.states[:] = list(given.states or _WAITING_STATES)
     return _read_filter(given)

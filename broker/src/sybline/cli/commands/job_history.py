@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.commands.filter_flags import parse_time_ms
-from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
 from sybline.cli.commands.scans import scan
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
@@ -46,6 +46,9 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
     request = pb.FindJobRunsRequest(name=arguments.name, filter=wanted, outcomes=arguments.outcome, loose=True)
     found = await find_runs(client, arguments, request, arguments.count)
     if not found.enabled:
+        if source := (await get_queue(client, arguments.name)).dead_letters_of:
+            command = f"sybline queues history {format_queue_arguments(arguments, source)}"
+            raise CommandFailed(f"the jobs of {arguments.name} have run in queue {source}; use `{command}`")
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name)} --job-history 7d"
         raise CommandFailed(f"queue {arguments.name} has no job history; turn it on with `{command}`")
     return CommandResult(found, format_runs(found))
@@ -69,9 +72,9 @@ async def find_runs(
     return found
 
 
-def format_runs(found: pb.FindJobRunsResponse) -> str:
+def format_runs(found: pb.FindJobRunsResponse, if_none: str = "no run matches") -> str:
     """Return a table of the runs, and what the search has not covered."""
-    lines = format_table(without_empty_columns(list(map(_describe, found.runs)))) if found.runs else ["no run matches"]
+    lines = format_table(without_empty_columns(list(map(_describe, found.runs)))) if found.runs else [if_none]
     if found.progress.complete:
         lines.append(f"The history begins at {_format_time(found.since_ms)}.")
     else:

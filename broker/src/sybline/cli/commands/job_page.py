@@ -23,12 +23,11 @@ _STATES_AFTER: Final = {"done": "done", "failed": "failed"}  # By the outcome of
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the job's messages, in its queue or as dead letters, and its attempts. The status is 1 without either."""
     name = (await get_queue(client, arguments.name)).dead_letters_of or arguments.name
-    wanted = pb.MessageFilter(job_id=arguments.job_id)
-    history = await find_runs(client, arguments, pb.FindJobRunsRequest(name=name, filter=wanted), _RUNS_MAX)
+    history, why_missing = await _find_history(client, arguments, name)
     last = history.runs[0] if history.runs else None
     found, notes = await _find_messages(client, arguments, name, is_done=last is not None and last.outcome == "done")
     if not history.enabled:
-        notes.append(f"Queue {name} has no job history, so finished runs are not known.")
+        notes.append(why_missing or f"Queue {name} has no job history, so finished runs are not known.")
     if found:
         state, blocks = found[0][1].job_state, [_describe_message(*each) for each in found]
     elif last is not None:
@@ -37,10 +36,22 @@ async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
         blocks = [_format_rows([*rows, ("worker", last.worker), ("ended", _format_moment(last.ended_at_ms))])]
     else:
         state, blocks = "unknown", [escape_controls(f"job {arguments.job_id} was not found")]
-    blocks += [format_runs(history) if history.enabled else "", "\n".join(map(escape_controls, notes))]
+    attempts = format_runs(history, "No finished run is recorded.") if history.enabled else ""
+    blocks += [attempts, "\n".join(map(escape_controls, notes))]
     messages = [{"queue": queue, **as_dict(each)} for queue, each in found]
     data = {"state": state, "messages": messages, "history": as_dict(history), "notes": notes}
     return CommandResult(data, "\n\n".join(filter(None, blocks)), status=int(not (found or history.runs)))
+
+
+async def _find_history(client: MemberClient, arguments: Namespace, name: str) -> tuple[pb.FindJobRunsResponse, str]:
+    """Return the job's runs, or why they cannot be read. Its dead letter is worth showing without them."""
+    request = pb.FindJobRunsRequest(name=name, filter={"job_id": arguments.job_id})
+    try:
+        return await find_runs(client, arguments, request, _RUNS_MAX), ""
+    except CallFailed as error:
+        if error.code is not grpc.StatusCode.PERMISSION_DENIED:
+            raise
+        return pb.FindJobRunsResponse(), f"The history was not searched: {error}"
 
 
 async def _list_places(client: MemberClient, name: str) -> list[str]:

@@ -41,7 +41,8 @@ def _count_deletable(counts: pb.QueueCounts, arguments: Namespace) -> int:
 def _read_purge_filter(arguments: Namespace) -> pb.MessageFilter | None:
     wanted = read_filter(arguments)
     check_ids_stand_alone(arguments)
-    if (wanted.session or pb.MESSAGE_STATE_LEASED in wanted.states) and not arguments.leased:
+    is_unacked = wanted.session or pb.MESSAGE_STATE_LEASED in wanted.states or wanted.job_state == "running"
+    if is_unacked and not arguments.leased:
         raise UsageError("the filter selects unacked messages; add --unacked to delete them")
     return wanted if list_conditions(wanted) else None
 

@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
-from sybline.state_machine.queues.leases import isolation, renewal, requeuing, subscriptions
+from sybline.state_machine.queues.leases import isolation, lease_expiry, renewal, requeuing, subscriptions
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
 from sybline.state_machine.replies import AckFailure, Delivery, Reason
@@ -174,6 +174,11 @@ class DeliveryReads:
             span = found.leased.at(first)
             assert span is not None, "a holding names only leased ranges"
             yield from map(found.moves.message_id_of, range(first, span.end))
+
+    def isolates_suspects(self, queue: QueueKey) -> bool:
+        """Return whether a lost consumer of a queue fails only a message that it had alone (N-11)."""
+        found = self._state.queues.get(queue)
+        return found is not None and lease_expiry.isolates_suspects(self._state, found)
 
     def has_job_figures(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has job figures."""

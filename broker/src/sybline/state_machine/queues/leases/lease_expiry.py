@@ -45,7 +45,7 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     for number in sorted(state.holders.get(consumer, ())):
         queue = state.numbers[number]
         holding = queue.holdings[consumer]
-        if counted and _isolates_suspects(state, queue):
+        if counted and isolates_suspects(state, queue):
             used += _release_suspects(state, queue, holding, budget - used)
         elif counted:
             leases = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items()]
@@ -64,7 +64,7 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     return used
 
 
-def _isolates_suspects(state: State, queue: Queue) -> bool:
+def isolates_suspects(state: State, queue: Queue) -> bool:
     """Only where lost consumers can make a dead letter of a message is it worth holding any back."""
     has_limit = queue.has_dead_letter_target and requeuing.delivery_limit(state, queue) is not None
     return has_limit and state.version >= versions.SUSPECTS
