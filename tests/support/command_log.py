@@ -69,6 +69,7 @@ from sybline.state_machine.commands import (
     HistoryGap,
     KeepExchange,
     LeaseMessages,
+    MergeJobRuns,
     Nack,
     NackWithError,
     OpenIdentitySession,
@@ -190,7 +191,7 @@ class CommandLog:
             (self._publish_from_outside, 1),
             (self._change_settings, 1),
             (self._administer_vhosts, 3),
-            (Tick, 4),
+            (self._tick_or_merge, 4),
         ]
 
     def write(self, length: int) -> Log:
@@ -461,8 +462,18 @@ class CommandLog:
             return SetJobDefaults(caller, queue, enabled=True, history_ms=rng.choice((0, 1_000, 60_000, 60_000)))
         number, process = history.number, rng.randrange(3)
         gap = HistoryGap(rng.choice(("unflushed", "alarm")), 1, process, 0, rng.randrange(10))
-        fields = {"streams": (number,), "process": process, "flushed": (number,), "gaps": ((number, gap),)}
-        return RecordJobRuns(Caller("", b""), ("",), (EnqueueRun(0, 1, 5),), memoryview(b"batch"), **fields)
+        fields = {"streams": (number,) * 2, "process": process, "flushed": (number,), "gaps": ((number, gap),)}
+        return RecordJobRuns(Caller("", b""), ("",), (EnqueueRun(0, 1, 5),) * 2, memoryview(b"batch" * 2), **fields)
+
+    def _tick_or_merge(self) -> AnyCommand:
+        """Now and then, merge a closed segment of a job history, or else name one that is open or gone."""
+        machine = self._machine
+        if machine.applied_index % 4 or not (numbers := machine.job_history_numbers()):
+            return Tick()
+        closed = (segment for number in numbers for _, segment in machine.unmerged_segments(number, 2))
+        stream, offset, batches = next(closed, (numbers[0], 0, 2))
+        runs, body = (EnqueueRun(0, 1, 6),), memoryview(b"merged")
+        return MergeJobRuns(Caller("", b""), ("",), runs, body, stream=stream, offset=offset, batches=batches)
 
     def _use_delivery_features(self) -> AnyCommand:
         if self._machine.version < SetClock.since:

@@ -1,19 +1,22 @@
 """The job history, as docs/job-history.md has it."""
 
+import asyncio
+import itertools
 import json
 import random
 from datetime import timedelta
 
 import pytest
 
-from sybline import limits
+from sybline import BrokerError, limits
 from sybline.delivery import job_recorder
 from sybline.delivery.job_recorder import JobRecorder
 from sybline.delivery.job_records import RetryRecord, RunRecord
 from sybline.errors import NoLeader
 from sybline.job_support import job_defaults_arguments, read_history_ms
 from sybline.replication.pressure import Resource, ResourceAlarm
-from sybline.service import job_history
+from sybline.service import history_merging, job_history
+from sybline.state_machine.streams import history as stream_history
 from sybline.unknown_jobs import WAITED_HEADER
 from tests.support.amqp import serving_amqp
 from tests.support.cluster import ADMIN
@@ -26,6 +29,7 @@ class Scene:
     def __init__(self, amqp, broker, channel):
         self.amqp, self.api, self.log, self.broker, self.channel = amqp, amqp.api, amqp.api.log, broker, channel
         self.jobs = amqp.api.server.services.gate.multiplexer.jobs
+        self.services = amqp.api.server.services
 
     async def send(self, job_id, name="shop.charge", **headers):
         await publish(self.channel, "q", b'["secret"]', headers={"task": name, "id": job_id, "retries": 0, **headers})
@@ -58,12 +62,30 @@ class Scene:
         record = RunRecord("job", job_id, "", "", (0, 0), 0, 0, now_ms, now_ms, "done", **fields)
         recorder.add(self.log.machine.job_history("q").number, record)
 
+    async def trickle(self, count, pause_s=2):
+        """Append one batch for each run, and return their ids, newest first."""
+        for number in range(count):
+            self.log.advance(pause_s)
+            self.add(self.jobs.recorder, str(number))
+            await self.jobs.recorder.flush()
+        return [str(number) for number in reversed(range(count))]
+
+    async def merge(self):
+        await self.services.history_merger.merge_all()
+        self.log.compact()
+
+    def count_messages(self):
+        return self.log.machine.count_messages(self.log.machine.job_history("q").key)
+
     def other_process(self):
         return JobRecorder(self.log, lambda: self.log.machine, set)
 
 
 @pytest.fixture
-async def scene():
+async def scene(request, monkeypatch):
+    monkeypatch.setattr(stream_history, "SEGMENT_RUNS", 12)
+    monkeypatch.setattr(history_merging, "_CHUNK_RUNS", 5)
+    monkeypatch.setattr(history_merging, "_INTERVAL_S", getattr(request, "param", 86_400))
     async with serving_amqp() as amqp, connect(amqp.api) as broker:
         await broker.create_queue("q", job_history_ms="1h", max_attempts=2, dead_letters=True)
         yield Scene(amqp, broker, await confirming(amqp, properties={"connection_name": "celery@one"}))
@@ -120,7 +142,70 @@ async def test_reject_over_grpc_keeps_its_error_and_a_stop_ends_the_other_runs(s
     assert scene.log.machine.job_history("q").coverage.gaps == ()
 
 
-async def test_pages_have_each_run_of_three_members_once_and_newest_first(scene, monkeypatch):
+async def test_ack_with_an_error_text_is_a_failure_but_no_dead_letter(scene):
+    await scene.send("a")
+    tag = await scene.take()
+    await scene.channel.call("queue.declare", queue="amq.sybline.error", arguments={"delivery-tag": tag, "error": "A"})
+    await scene.end(tag)
+    await scene.broker.publish_many("q", [b""] * 3)
+    async with scene.broker.consume("q", prefetch=3) as messages:
+        for message, error in [(await messages.receive(), error) for error in ("B", "B", "")]:
+            message._ack_as_failed(error)
+    runs = [(each.outcome, each.error) for each in (await scene.find()).runs]
+    assert runs == [("done", ""), ("failed", "B"), ("failed", "B"), ("failed", "A")]
+    assert [scene.log.machine.count_messages(each) for each in ("q", "q-dlq")] == [0, 0]
+
+
+@pytest.mark.parametrize(("outcomes", "dead"), [(["failed"], 1), (["retried", "retried"], 0)])
+async def test_lost_worker_fails_only_a_job_that_it_had_alone(scene, outcomes, dead):
+    await scene.broker.update_queue("q", max_attempts=1)
+    for _ in outcomes:
+        await scene.send("a")
+        await scene.take()
+    await scene.channel.client.drop()
+    await wait_for(lambda: not scene.log.machine.queue("q").leased, what="the leases end")
+    assert [each.outcome for each in (await scene.find()).runs] == outcomes
+    assert scene.log.machine.count_messages("q-dlq") == dead
+
+
+async def test_merge_leaves_one_message_of_each_closed_segment_and_every_record(scene):
+    await scene.broker.update_queue("q", job_history_ms="30d")
+    ids = await scene.trickle(40, pause_s=1_000)
+    runs = (await scene.find(page_size=100)).runs
+    await asyncio.gather(scene.merge(), scene.merge())  # As by an old leader and a new one.
+    assert scene.count_messages() == 3 + 4
+    assert (await scene.find(page_size=100)).runs == runs
+    for at in range(1, 35, 3):
+        times = {"since_ms": runs[at + 2].ended_at_ms, "until_ms": runs[at].ended_at_ms}
+        assert await scene.ids(filter=times) == ids[at + 1 : at + 3]
+    scene.log.advance(31 * 86_400)
+    assert (await scene.ids(), scene.log.machine.job_history("q").size_bytes) == ([], 0)
+
+
+@pytest.mark.parametrize("scene", [0.01], indirect=True)
+async def test_leader_merges_by_itself(scene):
+    await scene.trickle(13)
+    await wait_for(lambda: scene.count_messages() == 2, what="the merge")
+
+
+async def test_merge_during_a_read_hides_no_run_and_repeats_none(scene, monkeypatch):
+    monkeypatch.setattr(job_history, "SLICE_MESSAGES", 4)
+    ids, bodies, reads = await scene.trickle(13), scene.services.streams.bodies, itertools.count()
+    read = bodies.read
+
+    async def merge_and_read(*values, **options):
+        if next(reads) == 2:
+            await scene.merge()
+            return  # A read leaves out the bodies that compaction has deleted.
+        async for each in read(*values, **options):
+            yield each
+
+    monkeypatch.setattr(bodies, "read", merge_and_read)
+    assert (await scene.ids(page_size=100), scene.count_messages()) == (ids, 2)
+
+
+@pytest.mark.parametrize("merges", [False, True])
+async def test_pages_have_each_run_of_three_members_once_and_newest_first(scene, monkeypatch, merges):
     monkeypatch.setattr(job_history, "CALL_S", 0)
     monkeypatch.setattr(job_history, "SLICE_MESSAGES", 3)
     rng = random.Random(seed := random.randrange(1 << 32))
@@ -146,6 +231,8 @@ async def test_pages_have_each_run_of_three_members_once_and_newest_first(scene,
         ({"filter": {"since_ms": runs[200][2], "until_ms": runs[100][2]}}, runs[101:201]),
     ):
         pages = [await scene.find(page_size=40, **fields)]
+        if merges:  # The first search continues with a cursor from before the merge.
+            await scene.merge()
         while not pages[-1].progress.complete:
             pages.append(await scene.find(page_size=rng.randint(1, 60), cursor=pages[-1].progress.cursor, **fields))
         assert len(pages) > 1
@@ -215,6 +302,7 @@ async def test_history_outlasts_a_purge_and_ends_with_its_option_or_its_queue(sc
     await scene.call("PurgeQueue", all=True)
     assert await scene.ids() == ["a"]
     assert not list(scene.jobs.list_jobs()), "it does not turn the figures on"
+    assert "use `sybline queues history q" in (await typed("queues history q-dlq"))[1]
     await scene.broker.delete_queue("q")
     await scene.broker.create_queue("q", job_history_ms="1h")
     assert await scene.ids() == []
@@ -236,6 +324,13 @@ async def test_history_uses_no_quota_and_is_in_no_listing(scene):
     assert len((await scene.call("FindJobRuns", vhost="small")).runs) == 2
     assert scene.log.machine.vhost(caller.vhost).queue_names() == ["q"]
     assert [each.name for each in scene.log.machine.queue_stats()] == ["q", "q-dlq", "q"]
+
+
+async def test_history_takes_no_place_under_the_clusters_limit_of_queues(scene, monkeypatch):
+    monkeypatch.setattr(limits, "QUEUES_MAX", 3)
+    await scene.broker.create_queue("third", job_history_ms="1h")
+    with pytest.raises(BrokerError, match="queues"):
+        await scene.broker.create_queue("fourth")
 
 
 @pytest.mark.parametrize(

@@ -48,6 +48,17 @@ def job_defaults_are_turned_on_and_off(log):
 
 
 @case
+def job_history_is_merged(log):
+    log.queue("q")
+    log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))
+    stream, size = log.machine.job_history("q").number, 150_000
+    runs, bodies = (c.EnqueueRun(0, 1, size),) * 3, memoryview(bytes(3 * size))
+    log.do(c.RecordJobRuns(log.root, ("",), runs, bodies, streams=(stream,) * 3))
+    log.do(c.MergeJobRuns(log.root, ("",), runs[:1], bodies[:size], stream=stream, batches=2))
+    assert log.machine.job_history("q").size_bytes == 2 * size
+
+
+@case
 def job_history_gets_a_gap_and_another_retention(log):
     log.queue("q")
     log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))

@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 
 from celery import Celery
+from celery.exceptions import Ignore
 from job_notes import note
 
 import sybline.celery
@@ -30,3 +31,13 @@ def sync():
 def hang():
     note("hang")
     time.sleep(3600)
+
+
+@app.task(throws=(LookupError,))
+def look_up():
+    raise LookupError("no such order")
+
+
+@app.task
+def ignore():
+    raise Ignore
