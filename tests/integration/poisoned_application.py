@@ -1,4 +1,4 @@
-"""Sends healthy jobs and one that kills its whole worker, and starts workers until it is stopped.
+"""Sends healthy jobs to two queues and one that kills its whole worker, and starts workers until it is stopped.
 
 The arguments are the framework and the broker's URL. Workers are forked, which spares each of them the imports.
 """
@@ -14,20 +14,21 @@ from celery import Celery
 from sybline.celery import setup
 from sybline.dramatiq import SyblineBroker
 
-JOBS = [0, 1, "poison", *range(2, 15)]
+JOBS = ["long", 0, 1, "poison", *range(2, 15)]
 
 
 def work(job):
     if job == "poison":
         os.killpg(0, signal.SIGKILL)
-    time.sleep(0.1)
+    time.sleep(1 if job == "long" else 0.1)
 
 
 def run_dramatiq(url, jobs):
     broker = SyblineBroker(url=url)
     actor = dramatiq.actor(work, broker=broker, queue_name="q")
+    other = dramatiq.actor(work, broker=broker, queue_name="long", actor_name="other")
     for job in jobs:
-        actor.send(job)
+        (other if job == "long" else actor).send(job)
     dramatiq.Worker(broker, worker_threads=8).start()
     signal.pause()
 
@@ -37,8 +38,10 @@ def run_celery(url, jobs):
     setup(app)
     task = app.task(work)
     for job in jobs:
-        task.delay(job)
-    app.worker_main(["--quiet", "worker", "-c4", "--without-gossip", "--without-mingle", "--without-heartbeat"])
+        task.apply_async([job], queue="long" if job == "long" else "q")
+    app.worker_main(
+        ["--quiet", "worker", "-c4", "-Qlong,q", "--without-gossip", "--without-mingle", "--without-heartbeat"]
+    )
 
 
 def supervise(run, url):

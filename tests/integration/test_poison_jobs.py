@@ -22,15 +22,17 @@ WORKERS = [("dramatiq", "amqp", "q.XQ"), ("celery", "amqp", "q-dlq"), ("celery",
 async def test_poison_job_goes_alone(framework, scheme, letters):
     async with serving_amqp() as amqp, connect(amqp.api) as broker:
         machine, address = amqp.api.log.machine, f"127.0.0.1:{amqp.server.port}"
-        routing = {"dead_letter_routing_key": letters} if framework == "dramatiq" else {}
-        await broker.create_queue("q", max_attempts=ATTEMPTS, **routing)
+        for name in ("q", "long"):
+            routing = {"dead_letter_routing_key": f"{name}.XQ"} if framework == "dramatiq" else {}
+            await broker.create_queue(name, max_attempts=ATTEMPTS, **routing)
         url = f"{scheme}://{ADMIN}:{ADMIN_PASSWORD}@{address if scheme == 'amqp' else amqp.api.address}"
         program = sys.executable, "-m", "tests.integration.poisoned_application", framework, url
         supervisor = await asyncio.create_subprocess_exec(*program, cwd=ROOT)
 
         def is_done():
-            queue = machine.queue("q")
-            return supervisor.returncode is not None or (queue.counters.published and not queue.ready + queue.leased)
+            queues = map(machine.queue, ("q", "long"))
+            is_empty = all(each.counters.published and not each.ready + each.leased for each in queues)
+            return supervisor.returncode is not None or is_empty
 
         try:
             await wait_for(is_done, what="an empty queue", deadline_s=240)
@@ -41,6 +43,7 @@ async def test_poison_job_goes_alone(framework, scheme, letters):
         [letter] = machine.peek(letters, 0)
         assert (machine.queue("q").counters.settled, letter.dead_letter_info.failures) == (15, ATTEMPTS)
         assert "its worker died" in letter.error
+        assert machine.queue("long").counters.settled == 1
 
 
 async def test_consumer_with_a_suspect_stops_asking_and_gets_the_next_one_with_its_ack(monkeypatch):

@@ -8,6 +8,8 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine import replies as r
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.structures.moves import COPY
@@ -15,7 +17,7 @@ from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from tests.queue_model.message import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Message
 from tests.queue_model.model import Model
-from tests.queue_model.permissions import Role
+from tests.queue_model.permissions import Role, is_reply_queue
 from tests.queue_model.queue import Queue
 from tests.queue_model.streams import STREAM
 from tests.support.replicas import Replicas, check_live_bodies, failures_of, positions_of
@@ -76,6 +78,13 @@ class Comparison:
         self.replicas.now_ms += milliseconds
         self.model.pass_time(milliseconds)
 
+    def compare_permissions(self, caller: c.Caller) -> None:
+        """Ask for each queue, because few random commands meet both a deny and a queue that inherits it."""
+        for name in (each for each in self.model.queues if not is_reply_queue(each)):
+            for action in (Action.GET_MESSAGES, Action.CREATE_QUEUE, Action.DELETE_QUEUE):
+                is_allowed = self.replicas.machine.decide(caller, PerformAction(action, (name,))) is None
+                assert is_allowed == self._roles[caller.user].allows_queue(action, name, self.model), (action, name)
+
     def _is_permitted(self, command: c.AnyCommand, reply: AnyReply) -> bool:
         caller = getattr(command, "caller", None)
         if caller is None or caller.user not in self._roles or isinstance(command, c.Enqueue):
@@ -119,6 +128,7 @@ class Comparison:
             assert machine.has_leasable_messages(queue.name, b"new", now_ms) == bool(queue.next_for(b"new", now_ms))
 
     def _compare_stats(self, queue: Queue, stats: QueueStats) -> None:
+        assert not queue.is_dlq or stats.size == queue.max_messages
         assert stats.bytes == sum(message.size for message in queue.messages)
         excluded = queue.in_state(LEASED) if queue.options.limits_exclude_unacked else []
         assert stats.excluded_bytes == sum(message.size for message in excluded)

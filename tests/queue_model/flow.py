@@ -1,5 +1,6 @@
 """Which message is next: pauses, rates, slots and turns, as in docs/reference/flow-control.md (F-14 to F-21)."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from fractions import Fraction
 from math import ceil
@@ -81,13 +82,17 @@ class Flow:
     # --- slots and turns ---
     def _startable(self, group: str) -> list[Message]:
         """Return the messages that a group may start at once."""
+        own = self._limits(group)
+        return self._within_slots(group)[: _burst(own) if own.rate_limit else None]
+
+    def _within_slots(self, group: str) -> list[Message]:
         own, members = self._limits(group), self._members(group)
         if own.paused or group in self.token_waits_ms:
             return []
         free = max(0, own.max_unacked - sum(each.has_slot for each in members))
         if own.max_unacked > 1:
             members.sort(key=self.level, reverse=True)
-        return [each for each in members if not each.has_slot][: min(free, _burst(own)) if own.rate_limit else free]
+        return [each for each in members if not each.has_slot][:free]
 
     def place(self, group: str) -> None:
         """Put a group where it belongs after a change. Without turns, its first message has the only slot (F-8)."""
@@ -126,33 +131,26 @@ class Flow:
         return BLOCKED if is_waiting and message not in self._startable(message.group) else message.state
 
     # --- deliveries ---
-    def next_for(self, consumer: bytes, now_ms: int) -> Message | None:
+    def next_for(
+        self, consumer: bytes, now_ms: int, passes: Callable[[Message], bool] = lambda _: False
+    ) -> Message | None:
         """Return the message that a consumer would get (F-6, N-6, O-2)."""
         is_full = 0 < self.options.max_unacked <= len(self.in_state(LEASED))
         if self.options.paused or is_full or self.token_waits_ms.get(WHOLE_QUEUE, 0) > 0:
             return None
-        ready = (each for each in self.messages if self.listed_state(each) == READY)
+        ready = filter(self._is_offered, self.in_state(READY))
         wanted = [each for each in ready if each.holder != consumer or each.avoids_until_ms <= now_ms]
-        if self.takes_turns and self.suspects_of(consumer):
-            wanted = [each for each in wanted if self._needs_turn(each) or self.may_join(each, consumer)]
-        firsts = [each for each in wanted if not (each.group and self._needs_turn(each)) or self._is_first(each)]
-        return min(firsts, key=self._rank, default=None)
+        return min((each for each in wanted if not passes(each)), key=self._rank, default=None)
 
     def held_by(self, consumer: bytes) -> list[Message]:
         return [message for message in self.in_state(LEASED) if message.holder == consumer]
 
-    def suspects_of(self, consumer: bytes) -> list[int]:
-        return [each.suspects_max for each in self.held_by(consumer) if each.suspects_max is not None]
-
-    def may_join(self, message: Message, consumer: bytes) -> bool:
-        """Return whether a consumer may have a message beside those that it has (N-11)."""
-        limits = [*self.suspects_of(consumer), message.suspects_max]
-        if 0 in limits:
-            return not self.held_by(consumer)
-        return message.suspects_max is None or len(limits) <= min(limits)
-
-    def _is_first(self, message: Message) -> bool:
-        return self._startable(message.group)[0] is message
+    def _is_offered(self, message: Message) -> bool:
+        """A group offers more than its first message, because a consumer may pass that (N-11)."""
+        if not (message.group and self._needs_turn(message)):
+            return self.listed_state(message) == READY
+        offered = self._within_slots(message.group)
+        return message in offered and self.level(message) == self.level(offered[0])
 
     def _needs_turn(self, message: Message) -> bool:
         return self.takes_turns and not (message.has_slot if message.group else message.leases)

@@ -53,8 +53,8 @@ class Message:
     leased_ms: int = 0
     deadline_ms: int = 0
     batch_max: int = 0  # The most messages in a response with this one, or 0 for any number (N-5).
-    was_lost: bool = False  # A lost consumer has had it (N-11).
-    suspects_max: int | None = None  # How many suspects its consumer may have. With 0, it must have nothing else.
+    lost_ms: int | None = None  # When it last lost its worker (N-11).
+    suspects_max: int | None = None  # How many suspects its worker may have. With 0, it must have nothing else.
     owed: list | None = None  # The queues that are still to get it, once another one has (D-12).
     reason: str = ""  # Why it is parked.
     lane: str | None = None  # The routing key under which it was set aside, so that others pass it (D-11).

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from itertools import takewhile
 from operator import itemgetter
 
@@ -12,6 +13,7 @@ from sybline.state_machine.queues.enqueue.overflow import TRIMMED_PER_ENTRY_MAX
 from tests.conservation.routing import Topology
 from tests.queue_model.message import DELAYED, HELD, LEASED, PARKED, READY, SCHEDULED, Message, UnspecifiedError
 from tests.queue_model.queue import Queue
+from tests.queue_model.workers import Worker
 
 _REJECTIONS = ("discarded", "delivery_limit")
 
@@ -26,6 +28,10 @@ class Messages:
         self.now_ms = 0
         self.offsets_ms: list[int] = []
         self._overflowing: list[Queue] = []
+        self._workers: dict[bytes, Worker] = {}
+
+    def worker(self, consumer: bytes) -> Worker:
+        return self._workers.setdefault(consumer, Worker(consumer, self.queues))
 
     @property
     def first_offset_ms(self) -> int:
@@ -116,9 +122,16 @@ class Messages:
         consumer, amount, deadline_ms = command.caller.consumer, command.amount, self.now_ms + command.lease_ms
         leased = queue.held_by(consumer)[:amount] if command.repeated or self.is_first_version else []
         self._renew(leased, command.lease_ms)
-        while (message := queue.next_for(consumer, self.now_ms)) is not None:
+        worker, is_waiting = self.worker(consumer), False
+        passes = partial(worker.passes, queue, self.now_ms)
+        while len(leased) < amount and (message := queue.next_for(consumer, self.now_ms, passes)) is not None:
+            if worker.is_reserved(queue, self.now_ms):
+                break
+            if not worker.may_get(queue, message):
+                is_waiting = worker.is_drained_for(message, self.now_ms)
+                break
             amount = min(amount, message.batch_max or amount)
-            if len(leased) >= amount or not queue.may_join(message, consumer):
+            if len(leased) >= amount:
                 break
             queue.deliver(message)
             message.holder, message.avoids_until_ms = consumer, 0
@@ -126,9 +139,13 @@ class Messages:
             message.takes_key &= queue.until(message) == "ack"
             message.is_unchecked = False
             leased.append(message)
-            if not queue.may_join(message, consumer):  # The last suspect that it may have ends the response.
+            if message.suspects_max == 0 and queue.isolates:
+                worker.drained_until_ms = 0
+            if not worker.may_get(queue, message):  # The last suspect that it may have ends the response.
                 break
-        if leased:
+        if is_waiting:
+            worker.drained_for, worker.drained_until_ms = queue, self.now_ms + 2_000
+        if leased or is_waiting:
             queue.lease_checks_ms[consumer] = min(queue.lease_checks_ms.get(consumer, deadline_ms), deadline_ms)
         return leased
 
@@ -148,7 +165,7 @@ class Messages:
         """Count a failed attempt (N-3), and requeue the message after its own delay or a backoff (F-5)."""
         message.failures += 1
         if by_client:
-            message.was_lost, message.suspects_max = False, None
+            message.lost_ms = message.suspects_max = None
         if 0 < queue.max_attempts <= message.failures and (by_client or queue.has_target):
             self.dead_letter(queue, message, "delivery_limit")
         else:
@@ -176,19 +193,19 @@ class Messages:
             else:
                 self.requeue(queue, message)
 
-    def lose_consumer(self, queue: Queue, held: list[Message]) -> None:
-        """Only a consumer's sole message has failed. From their second loss on, messages are kept apart (N-11)."""
-        if not (queue.has_target and queue.max_attempts > 0):
+    def lose_consumer(self, queue: Queue, held: list[Message], *, was_alone: bool) -> None:
+        """Only a worker's sole message has failed. From their second loss on, messages are kept apart (N-11)."""
+        if not queue.isolates:
             self.end_leases(queue, held, former=b"")
             return
         for message in held:
             message.holder, message.batch_max = b"", max(1, len(held) // 10)
-            if message.suspects_max == 1 and len(held) > 1:
+            if message.suspects_max == 1 and not was_alone:
                 message.suspects_max = 0
-            elif message.was_lost and message.suspects_max != 0:
+            elif message.lost_ms is not None and message.suspects_max != 0:
                 message.suspects_max = max(1, (message.suspects_max or len(held)) // 10)
-            message.was_lost = True
-            if len(held) == 1:
+            message.lost_ms = self.now_ms
+            if was_alone:
                 self.fail(queue, message, by_client=False)
             else:
                 self.requeue(queue, message)

@@ -86,6 +86,7 @@ class Model(Messages):
         of_queue: dict[type, Any] = {
             **dict.fromkeys((c.Ack, c.Nack, c.Reject), self._settle),
             **dict.fromkeys((c.Bind, c.Unbind), self._change_key),
+            **dict.fromkeys((c.AddDeadLetterQueue, c.SetJobDefaults), self._ask_for_dead_letters),
             c.ConfigureQueue: self._configure,
             c.ChangeQueue: lambda q, _: self._change(q, structs.replace(q.options, **dict(command.changes))),
             c.ChangeGroups: self._change_group,
@@ -365,11 +366,12 @@ class Model(Messages):
             self.requeue(queue, message, delay_ms, delay_ms)
 
     def _close_session(self, command: c.CloseSession) -> None:
+        was_alone = len(self.worker(command.caller.consumer).held) == 1
         for queue in self.queues.values():
             queue.lease_checks_ms.pop(command.caller.consumer, None)
             held = queue.held_by(command.caller.consumer)
             if command.is_broken:
-                self.lose_consumer(queue, held)
+                self.lose_consumer(queue, held, was_alone=was_alone)
                 continue
             for message in held:
                 message.holder, message.batch_max = b"", 0
@@ -387,17 +389,38 @@ class Model(Messages):
         if (queue := self.queues.get(name)) is not None:
             if queue.options.exclusive and queue.user != user:
                 return Reason.QUEUE_LOCKED
-            if declared != queue.declared or command.routing_key not in self.keys_of(queue):
+            changed = (*queue.declared[:2], queue.is_dlq_added or queue.declared[2])
+            if declared not in (queue.declared, changed) or command.routing_key not in self.keys_of(queue):
                 return Reason.QUEUE_EXISTS
         else:
             queue = Queue(name, command.size, command.max_bytes, attempts, user, options=features)
             self.queues[name], queue.declared, queue.is_tracked = queue, declared, queue.tracks_consumers
             self.routing = self.routing.with_binding(Binding("", command.routing_key, name))
             if command.dead_letter:
-                letters = Queue(name + limits.DEAD_LETTER_SUFFIX, 0, 0, -1, user, options=DEFAULT_FEATURES, is_dlq=True)
-                queue.own_dlq = self.queues.setdefault(letters.name, letters)
+                self._attach_dlq(queue, 0, 0, DEFAULT_FEATURES)
                 queue.own_dlq.max_messages, queue.own_dlq.max_bytes = queue.max_messages, queue.max_bytes
         self.subscriptions.use(queue)
+        return None
+
+    def _attach_dlq(self, queue: Queue, max_messages: int, max_bytes: int, options: QueueFeatures) -> None:
+        name = queue.name + limits.DEAD_LETTER_SUFFIX
+        new = Queue(name, max_messages, max_bytes, -1, queue.user, options=options, is_dlq=True)
+        queue.own_dlq = self.queues.setdefault(name, new)
+
+    def _ask_for_dead_letters(self, queue: Queue, command: c.AddDeadLetterQueue | c.SetJobDefaults) -> Reason | None:
+        """Everybody gets the same dead-letter queue, and only the first chooses its limits (Q-10)."""
+        if queue.is_dlq:
+            return Reason.NOT_FOR_DEAD_LETTERS
+        if isinstance(command, c.AddDeadLetterQueue):
+            self._attach_dlq(queue, queue.max_messages, queue.max_bytes, DEFAULT_FEATURES)
+            queue.is_dlq_added = True
+            return None
+        self._attach_dlq(
+            queue, limits.JOB_DEAD_LETTERS, limits.JOB_DEAD_LETTER_BYTES, QueueFeatures(overflow="drop_oldest")
+        )
+        queue.max_attempts = queue.max_attempts if queue.max_attempts > 0 else 5
+        if not queue.options.group_max_unacked:
+            self._change(queue, structs.replace(queue.options, group_max_unacked=10_000))
         return None
 
     def _configure(self, queue: Queue, command: c.ConfigureQueue) -> Reason | None:

@@ -1,4 +1,4 @@
-"""Permissions by name (A-7) and reply queues (F-12), for a user with one role."""
+"""Permissions by name (A-7), inherited denies (A-13) and reply queues (F-12), for a user with one role."""
 
 from dataclasses import dataclass
 
@@ -6,6 +6,7 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.permissions.actions import Action
 from tests.conservation.routing import Topology, matches
+from tests.queue_model.message import HELD, LATER
 from tests.queue_model.messages import Messages
 
 
@@ -19,6 +20,15 @@ def is_reply_queue(name: str) -> bool:
 
 def _includes(entities: tuple[str, ...], name: str) -> bool:
     return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in entities)
+
+
+def _sources(name: str, state: Messages) -> list[str]:
+    """Return whose messages a queue keeps. Sequences bind only queues to the delayed exchange."""
+    if name not in state.queues:
+        return []
+    if name == HELD:
+        return [LATER, *(each.destination for each in state.routing.bindings if each.exchange == LATER)]
+    return [name.removesuffix(limits.DEAD_LETTER_SUFFIX)] if state.queues[name].is_dlq else []
 
 
 @dataclass
@@ -35,6 +45,12 @@ class Role:
     def denies(self, action: Action, name: str) -> bool:
         return any(each.action == action and _includes(each.deny, name) for each in self.permissions)
 
+    def allows_queue(self, action: Action, name: str, state: Messages) -> bool:
+        """A deny of its source covers a queue too, unless a rule has the queue's exact name."""
+        is_named = any(each.action == action and name in each.allow for each in self.permissions)
+        is_private = any(self.denies(action, each) for each in _sources(name, state))
+        return self.allows(action, name) and (is_named or not is_private)
+
     def may_publish(self, exchange: str, key: str) -> bool:
         is_reply = not exchange and is_reply_queue(key)
         return is_reply or self.allows(Action.SUBMIT_BATCHED_MESSAGES, entity(exchange, key))
@@ -49,18 +65,18 @@ class Role:
                 return self._may_declare(command)
             case c.ConfigureQueue(queue=name):
                 forwards = command.features is not None and command.features.routes_dead_letters
-                return self.allows(Action.CREATE_QUEUE, name) and (None if forwards else True)
+                return self.allows_queue(Action.CREATE_QUEUE, name, state) and (None if forwards else True)
             case c.DeclareExchange(name=name) | c.ConfigureExchange(name=name):
                 return self.allows(Action.CREATE_QUEUE, name) and self._may_forward(command.alternate)
             case c.DeleteQueue(queue=name) | c.DeleteExchange(name=name):
-                return self.allows(Action.DELETE_QUEUE, name)
+                return self.allows_queue(Action.DELETE_QUEUE, name, state)
             case c.Bind():
                 return self.allows(Action.ADD_ROUTING_KEY, command.queue, command.routing_key)
             case c.AddBinding() | c.RemoveBinding():
                 return self._may_bind(command, state.routing)
             case c.LeaseMessages(queue=name) | c.Subscribe(queue=name):
                 is_own = name not in state.queues or state.queues[name].user == command.caller.user
-                return self.allows(Action.GET_MESSAGES, name) or (is_reply_queue(name) and is_own)
+                return self.allows_queue(Action.GET_MESSAGES, name, state) or (is_reply_queue(name) and is_own)
         return True
 
     def _may_declare(self, command: c.DeclareQueue) -> bool | None:

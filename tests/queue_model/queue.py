@@ -26,6 +26,7 @@ class Queue(Flow):
     user: str
     own_dlq: "Queue | None" = None
     declared: tuple[int, int, bool] = (0, 0, False)  # The limits that a redeclaration repeats.
+    is_dlq_added: bool = False  # A command, a file or a resource has asked for it later.
     published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
     taken_until_ms: dict[str, int] = field(default_factory=dict)  # Of those whose messages had their own time.
     duplicates: int = 0
@@ -45,6 +46,10 @@ class Queue(Flow):
     @property
     def has_target(self) -> bool:
         return self.own_dlq is not None or self.options.routes_dead_letters
+
+    @property
+    def isolates(self) -> bool:
+        return self.has_target and self.max_attempts > 0
 
     @property
     def tracks_consumers(self) -> bool:

@@ -76,7 +76,9 @@ def random_role(rng: Random) -> Role:
     permissions = [c.Permission(Action.BATCH_ACK, ("*",), ())]
     for action in (*NAMED_ACTIONS, Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES):
         denied = rng.sample([each for each in ENTITIES if each != "*"], rng.choice((0, 0, 1)))
-        permissions.append(c.Permission(action, tuple(dict.fromkeys(rng.sample(ENTITIES, 4))), tuple(denied)))
+        denied = denied or rng.sample((*QUEUES, LATER), rng.random() < 0.3)  # Other queues inherit these.
+        allowed = *dict.fromkeys(rng.sample(ENTITIES, 4)), rng.choice(("a-dlq", "b-dlq", "c-dlq*", HELD))
+        permissions.append(c.Permission(action, allowed, tuple(denied)))
     return Role(tuple(permissions), KEYS)
 
 
@@ -111,6 +113,8 @@ class Sequence:
         weights = self._weigh_steps()
         for step in (self.publish, *rng.choices(list(weights), list(weights.values()), k=STEPS)):
             step(rng)
+        if self.has_routes:
+            self.comparison.compare_permissions(self.team)
         for caller in self.consumers:  # Whatever is left can then be fetched.
             self._apply(c.CloseSession(caller))
         for name in list(self.model.queues):
@@ -125,6 +129,8 @@ class Sequence:
             weights |= {self.delete_or_bind: 1.5}
         if self.focus in (PLAIN, DELIVERY):
             weights |= {self.append_to_stream: 2}
+        if self.focus == PLAIN:
+            weights |= {self.ask_for_dead_letters: 1}
         if not self.is_plain:
             weights |= {self.configure: 1, self.renew: 1}
         if self.focus in (FLOW, ALL):
@@ -166,6 +172,16 @@ class Sequence:
             command = c.DeclareQueue(caller, name, name, self._size(rng), attempts, has_dlq, max_bytes)
             self.declarations[name] = command if self.is_plain else replace(command, features=features)
         self._apply(replace(self.declarations[name], caller=caller))
+
+    def ask_for_dead_letters(self, rng: Random) -> None:
+        """A worker sets the job defaults. Commands, files and resources add the queue, and set its limits."""
+        lacking = [name for name, queue in self.model.queues.items() if not (queue.own_dlq or queue.is_dlq)]
+        name = rng.choice(lacking) if lacking else self._queue(rng)
+        limit = c.ConfigureQueue(self.root, name + limits.DEAD_LETTER_SUFFIX, self._size(rng), -1, 0)
+        commands = c.SetJobDefaults(self.root, name, True), c.AddDeadLetterQueue(self.root, name), limit
+        for command in rng.sample(commands, 3):
+            self._tick()
+            self._change(command)
 
     def _size(self, rng: Random) -> int:
         return rng.choice((8, 20, 40) if self.focus == FLOW else (3, 6, 20))
@@ -370,10 +386,12 @@ class Sequence:
 
     def die_again_and_again(self, rng: Random) -> None:
         at, name = rng.randrange(len(self.consumers)), self._queue(rng)
-        for _ in range(rng.randint(2, 4)):
+        for _ in range(rng.randint(2, 5)):
             self._reconnect(self.consumers[at], is_broken=True)
             fetch = c.LeaseMessages(self.consumers[at], name, rng.choice((1, 3, 30)), limits.MIB, 2_000)
-            self._apply(c.ConsumerBatch((fetch,) * 3))
+            fetches = [fetch, fetch, fetch, replace(fetch, queue=self._queue(rng))]
+            self.comparison.pass_time(rng.choice((0, 0, 20)))
+            self._apply(c.ConsumerBatch(tuple(rng.sample(fetches, 4))))
 
     def requeue_into_a_full_queue(self, rng: Random) -> None:
         """If its limits exclude unacked messages, the last publishes find the queue above them (Q-2)."""

@@ -90,7 +90,7 @@ class Fetcher:
                 if has_work:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
-                    if self._machine().has_suspects(call.caller.queue_key(queue)):
+                    if self._machine().is_held_by_suspects(call.caller.queue_key(queue), call.caller.consumer):
                         await asyncio.sleep(_WITHHELD_S)
                 elif self._machine().ready_messages(key := call.caller.queue_key(queue)) and self._flow_allows_delivery(
                     key

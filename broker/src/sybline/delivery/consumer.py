@@ -306,8 +306,8 @@ class Consumer:
                 self.unacked += messages
                 self._has_session = True
                 self._leases.append(outcome.deliveries)
-            elif self._machine().has_suspects(self.key):  # Asking again at once would fill the log (N-11).
-                self._pause_leasing()
+            elif self._machine().is_held_by_suspects(self.key, self.holder.consumer, self.login.consumer):
+                self._pause_leasing()  # Asking again at once would fill the log (N-11).
             else:
                 self.schedule_if_ready()
         elif isinstance(outcome, NoLeader | Overloaded):

@@ -223,7 +223,7 @@ class JobCounter:
         """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
         runs = self.running.pop((queue, holder), {})
         self._runs -= len(runs)
-        are_spared = len(runs) > 1 and self._machine().isolates_suspects(queue)
+        are_spared = is_broken and runs and self._machine().spares_lost_messages(queue, holder, len(runs))
         for run in runs.values():
             if is_broken:
                 self._end(run, REQUEUED if are_spared else run.nacked, _WORKER_LOST)

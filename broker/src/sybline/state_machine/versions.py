@@ -134,7 +134,7 @@ RESCHEDULING: Final = 9  # The due time of a scheduled or delayed message can be
 # --- release 0.9.0 ---
 RECOGNIZED_RETRIES: Final = 9  # A retry needs no mark where the broker can tell that it is one (F-22).
 LISTED_KEYS: Final = 9  # A cancel or a replacement finds a waiting message, even if that does not take its key (F-23).
-SUSPECTS: Final = 9  # A lost consumer fails only a message that it had alone, and suspects are kept apart (N-11).
+SUSPECTS: Final = 9  # A lost worker fails only a message that it had alone, and suspects are kept apart (N-11).
 SPLIT_ROUTES: Final = 9  # A full queue does not keep a dead letter or a due message from its other targets (D-12).
 INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for the denied one.
 JOB_HISTORY: Final = 9  # A queue can keep a record of each finished run.

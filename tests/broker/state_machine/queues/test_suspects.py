@@ -5,10 +5,12 @@ import pytest
 from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
+from sybline.state_machine.accounts.lineage import resumed_id_prefix
 from tests.broker.state_machine.releases.script import ReplicatedScript, Script
-from tests.support.replicas import consumer_named, positions_of
+from tests.support.replicas import consumer_named, positions_of, ranges_of
 
 TURNS = {"group_max_unacked": 10_000}
+RATE = TURNS | {"group_rate_limit": 1_000}
 
 
 def fill(log, worker, prefetch, queue="q", login=b""):
@@ -75,14 +77,122 @@ def test_suspects_wait_only_under_an_attempt_limit_and_are_overtaken_only_with_t
     assert [lose(log, 3) for _ in range(3)] == [jobs[:3], jobs[:3], [jobs[at] for at in places]]
 
 
-def test_job_of_another_queue_of_the_same_connection_is_kept_apart_too():
+def isolate(log, **marks):
+    """Publish a job, and let it lose three workers that each have another job too. It must then run alone."""
+    log.queue("other", dlq=True)
+    log.send("q", **marks)
+    for _ in range(3):
+        log.publish("other")
+        [suspect] = fill(log, worker := start(log), 1)
+        assert fill(log, worker, 1, "other")
+        log.do(c.CloseSession(worker, is_broken=True))
+        log.do(c.Purge(log.root, "other", False))
+    return suspect
+
+
+@pytest.mark.parametrize(("options", "group"), [({}, ""), (TURNS, "g"), (RATE, "g")], ids=["ordered", "turns", "rate"])
+def test_worker_with_a_long_job_passes_a_suspect_that_must_run_alone(options, group):
     log = ReplicatedScript()
-    for name in ("poison", "long"):
-        log.queue(name, attempts=5, dlq=True, **TURNS)
-        log.publish(name)
-    for life in range(5):
-        connection = log.connect(f"life {life}")
-        holders = {name: c.Caller("root", consumer_named(f"{name} {life}")) for name in ("poison", "long")}
-        for name in [name for name, holder in holders.items() if fill(log, holder, 1, name, connection.consumer)]:
-            log.do(c.CloseSession(holders[name], is_broken=True))
-    assert (len(log.ids("poison-dlq")), log.ids("long-dlq")) == (1, [])
+    log.queue("q", dlq=True, **options)
+    log.publish("q")
+    fill(log, busy := start(log), 1)
+    suspect = isolate(log, group=group)
+    log.send("q", [b"later"] * 3, group=group)
+    log.now_ms += 10_000
+    assert fill(log, busy, 2) == log.ids("q")[2:4]
+    assert fill(log, start(log), 9) == [suspect]
+
+
+@pytest.mark.parametrize("options", [{}, RATE], ids=["ordered", "rate"])
+def test_worker_with_short_jobs_is_drained_in_all_its_queues_until_the_suspect_is_acked(options):
+    log = ReplicatedScript()
+    log.queue("q", dlq=True, **options)
+    suspect, others, worker = isolate(log, group="g"), log.publish("other", 2), start(log)
+    log.send("q", group="g")
+    later = log.ids("q")[1:]
+    log.now_ms += 1_000
+    assert fill(log, worker, 1, "other") == others[:1]
+    assert fill(log, worker, 9) == fill(log, worker, 9, "other") == []
+    assert log.machine.is_held_by_suspects("other", worker.consumer)
+    assert not log.machine.is_held_by_suspects("other", log.root.consumer)
+    log.settle(worker, "other", others[:1])
+    assert (fill(log, worker, 9), fill(log, worker, 9, "other")) == ([suspect], [])
+    log.settle(worker, "q", [suspect])
+    assert (fill(log, worker, 9), fill(log, worker, 9, "other")) == (later, others[1:])
+
+
+@pytest.mark.parametrize(("options", "passes"), [({}, True), ({"max_unacked": 1}, False)])
+def test_drain_ends_when_a_job_turns_out_to_be_long_but_a_serial_queue_keeps_its_order(options, passes):
+    log = ReplicatedScript()
+    log.queue("q", dlq=True, **options)
+    _, later, others = isolate(log), log.publish("q"), log.publish("other", 2)
+    log.now_ms += 1_000
+    worker = start(log)
+    assert (fill(log, worker, 1, "other"), fill(log, worker, 9)) == (others[:1], [])
+    log.now_ms += 2_000
+    assert (fill(log, worker, 9), fill(log, worker, 9, "other")) == (later if passes else [], others[1:])
+
+
+@pytest.mark.parametrize(("slots", "places"), [(1, [0, 4, 5]), (9, [0, 2, 4, 5])])
+def test_groups_with_a_rate_pass_suspects_within_their_slots_and_tokens(slots, places):
+    log = ReplicatedScript()
+    log.queue("q", dlq=True, group_max_unacked=slots, group_rate_limit=1, group_rate_burst=3)
+    for group in "ab":
+        log.send("q", group=group)
+    assert lose(log, 2) == lose(log, 2) == log.ids("q")
+    for group in ("b", "b", "c", ""):
+        log.send("q", group=group)
+    assert sorted(fill(log, start(log), 9)) == [log.ids("q")[at] for at in places]
+
+
+LOGINS = {  # Those of a worker's two consumers.
+    "one connection": lambda log: [log.connect(f"c {log.index}")] * 2,
+    "named connections": lambda log: [log.connect(f"c {log.index}", client="celery@host") for _ in range(2)],
+    "gRPC": lambda log: [start(log)] * 2,
+}
+
+
+@pytest.mark.parametrize("options", [{}, TURNS], ids=["ordered", "turns"])
+@pytest.mark.parametrize("names", [("poison", "long"), ("long", "poison")], ids="-".join)
+@pytest.mark.parametrize("kind", LOGINS)
+def test_only_job_from_another_queue_loses_no_attempt_although_poison_jobs_keep_coming(kind, names, options):
+    log = Script(versions.KNOWN)
+    for name in names:
+        log.queue(name, attempts=1, dlq=True, **options)
+    log.publish("long")
+    for life in range(20):
+        if life < 4:
+            log.publish("poison")
+        holders = {name: c.Caller("root", consumer_named(f"{name} {life}")) for name in names}
+        logins = dict(zip(names, LOGINS[kind](log), strict=True))
+        held = {name: fill(log, holders[name], 1, name, logins[name].consumer) for name in names}
+        for name in filter(held.get, names):
+            if held["poison"]:
+                log.do(c.CloseSession(holders[name], is_broken=True))
+            else:
+                log.settle(holders[name], name, held[name])
+    assert (len(log.ids("poison-dlq")), log.ids("long"), log.ids("long-dlq")) == (4, [], [])
+
+
+@pytest.mark.parametrize(("second", "letters"), [("a@host", 0), ("b@host", 2)])
+def test_consumers_share_a_loss_only_within_their_worker_also_across_a_restart(second, letters):
+    log = ReplicatedScript()
+    log.queue("q", attempts=1, dlq=True)
+    log.publish("q", 2)
+    holders = [c.Caller("root", consumer_named(name)) for name in "12"]
+    for holder, name in zip(holders, ("a@host", second), strict=True):
+        assert fill(log, holder, 1, login=log.connect(f"c {log.index}", client=name).consumer)
+    for holder in holders:
+        assert log.machine.spares_lost_messages("q", holder.consumer, 1) == (not letters)
+        log.do(c.CloseSession(holder, is_broken=True))
+    assert len(log.ids("q-dlq")) == letters
+
+
+def test_resumed_consumer_still_runs_its_suspect_alone():
+    log = ReplicatedScript()
+    log.queue("q", dlq=True)
+    suspect, _ = isolate(log), log.publish("q")
+    first, second = (c.Caller("root", resumed_id_prefix(b"consumer", attempt) + b"process1") for attempt in (0, 1))
+    assert fill(log, first, 9, login=log.root.consumer) == [suspect]
+    log.do(c.ResumeConsumer(second, "q", log.root.consumer, first.consumer, ranges_of([suspect]), 15_000))
+    assert fill(log, second, 9) == []

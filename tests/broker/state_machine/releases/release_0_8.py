@@ -43,6 +43,14 @@ def lost_consumer_fails_each_message_that_it_got_separately(log):
     assert len(log.ids("q-dlq")) == 2
 
 
+@before("SUSPECTS")
+def session_of_a_push_consumer_does_not_name_its_worker(log):
+    log.queue("q")
+    log.publish("q")
+    holder = c.Caller("root", b"consumerprocess1")
+    assert log.apply(c.LeaseMessages(holder, "q", 1, 1_000, 1_000, login=log.root.consumer)).deliveries
+
+
 @before("SPLIT_ROUTES")
 def full_queue_keeps_a_dead_letter_from_its_other_targets(log):
     log.queue("full", "failed", size=1)

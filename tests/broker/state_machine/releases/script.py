@@ -88,10 +88,10 @@ class Script(Replicas):
         self.do(c.CreateRole(self.root, f"{user}-role", "{}", listed, **flags))
         return self.user(user, f"{user}-role")
 
-    def connect(self, name, user="root"):
+    def connect(self, name, user="root", client=""):
         """Open the session of an AMQP connection."""
         consumer = consumer_named(name)[: limits.MESSAGE_ID_BYTES - len(PROCESS)] + PROCESS
-        epoch, info = self.machine.credential(user).epoch, c.ConnectionInfo("amqp", "host:1", "", 1)
+        epoch, info = self.machine.credential(user).epoch, c.ConnectionInfo("amqp", "host:1", client, 1)
         reply = self.apply(c.OpenSession(user, epoch, token_named(name), consumer, FOR_EVER_MS, connection=info))
         return c.Caller(user, consumer) if isinstance(reply, SessionOpened) else reply
 

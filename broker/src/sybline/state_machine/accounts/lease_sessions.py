@@ -9,6 +9,7 @@ The session of a streaming consumer is also created with its first lease, so an 
 """
 
 from sybline import limits
+from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.login import check_session_limits, choose_sessions_to_evict, end_sessions
 from sybline.state_machine.accounts.outside import is_external
@@ -16,7 +17,7 @@ from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeC
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
-from sybline.state_machine.queues.leases import acks, leasing, renewal
+from sybline.state_machine.queues.leases import acks, leasing, renewal, workers
 from sybline.state_machine.replies import AnyReply, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
@@ -88,6 +89,9 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
             session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
         else:
             session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS
+        worker = workers.identify_by_login(state, login.consumer)
+        if worker != session.worker and state.version >= versions.SUSPECTS:
+            sessions.update_link(session, worker=worker)
         # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
         sessions.add_token(session, caller.consumer, until_ms, state.now_ms)
         return decided()

@@ -11,14 +11,14 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import ClassVar, Final, TypeVar
 
-from msgspec import msgpack
+from msgspec import msgpack, structs
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, VerifiedLogin
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
-from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, without_trailing_defaults
+from sybline.state_machine.versions import IDENTITY_LOGINS, SUSPECTS, Stored, without_trailing_defaults
 from sybline.state_machine.vhosts.names import account_of
 from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
@@ -27,6 +27,18 @@ _Key = TypeVar("_Key", str, bytes, ClientIdentity)
 _NEVER_MS: Final = 2**64
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
+
+
+class WorkerLink(Stored, frozen=True):
+    """What the search for a poison message knows about a consumer and its worker (N-11)."""
+
+    worker: bytes = b""  # It is empty if that is the session's parent, or else the session itself.
+    shares_loss: bool = False  # A consumer of the worker was lost while the worker had several messages.
+    reserved_for: int = 0  # The number of the queue in which it has last awaited or got a suspect that runs alone.
+    reserved_until_ms: int = 0
+
+
+_NO_LINK: Final = WorkerLink()
 
 
 class SessionsPage(Stored, frozen=True):
@@ -43,7 +55,15 @@ class SessionsPage(Stored, frozen=True):
     parents: tuple[tuple[bytes, bytes], ...] = ()  # By consumer.
     vhosts: tuple[tuple[bytes, int], ...] = ()  # By consumer, for the connections outside the default one.
     logins: tuple[tuple[bytes, tuple[VerifiedLogin, int]], ...] = ()  # By consumer, each with its deadline.
-    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3, "vhosts": 4, "logins": IDENTITY_LOGINS}
+    links: tuple[tuple[bytes, WorkerLink], ...] = ()  # By consumer.
+    fields_since: ClassVar = {
+        "uses": 2,
+        "connections": 3,
+        "parents": 3,
+        "vhosts": 4,
+        "logins": IDENTITY_LOGINS,
+        "links": SUSPECTS,
+    }
 
 
 class Session:
@@ -54,6 +74,7 @@ class Session:
         "consumer",
         "deadline_ms",
         "due_ms",
+        "link",
         "live_until_ms",
         "login",
         "parent",
@@ -77,6 +98,12 @@ class Session:
         self.deadline_ms = _NEVER_MS  # When `login` expires. No token outlasts it (J-3).
         self.used_ms = 0  # The time of its last command, within USE_GRAIN_MS, or 0 if unknown.
         self.due_ms = 0  # No later than the next expiry of a token or of the session.
+        self.link = _NO_LINK
+
+    @property
+    def worker(self) -> bytes:
+        """The id that all consumers of one client process share."""
+        return self.link.worker or self.parent or self.consumer
 
     @property
     def ends_ms(self) -> int:
@@ -96,12 +123,14 @@ class Sessions:
         "_by_identity",
         "_by_token",
         "_by_user",
+        "_by_worker",
         "_children",
         "_connected",
         "_dues",
         "_rows",
         "connection_counts",
         "get",
+        "reserved_workers",
     )
 
     def __init__(self) -> None:
@@ -112,6 +141,9 @@ class Sessions:
         self._by_identity: dict[ClientIdentity, dict[bytes, Session]] = {}
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}  # By account.
+        self._by_worker: dict[bytes, dict[bytes, Session]] = {}  # Without the sessions that are their own worker.
+        # It spares other workers a check. It has stale entries, which differ between members.
+        self.reserved_workers: set[bytes] = set()
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
         self._children: dict[bytes, dict[bytes, Session]] = {}  # The sessions of their consumers, by connection.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
@@ -153,6 +185,10 @@ class Sessions:
         """Return the sessions of a connection's consumers, in the order in which they were opened."""
         return self._children.get(connection, {}).values()
 
+    def joined_to(self, worker: bytes) -> Collection[bytes]:
+        """Return the ids of a worker's sessions, except the one that is the worker's id too."""
+        return self._by_worker.get(worker, ())
+
     # --- mutations ---
     def open(
         self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b"", vhost: int = 0
@@ -173,6 +209,26 @@ class Sessions:
             self._by_identity.setdefault(session.login.identity, {})[session.consumer] = session
         if session.parent:
             self._children.setdefault(session.parent, {})[session.consumer] = session
+        self._index_worker(session)
+
+    def _index_worker(self, session: Session) -> None:
+        if session.worker != session.consumer:
+            self._by_worker.setdefault(session.worker, {})[session.consumer] = session
+        if session.link.reserved_for:
+            self.reserved_workers.add(session.worker)
+
+    def _unindex_worker(self, session: Session) -> None:
+        if (worker := session.worker) != session.consumer:
+            _unindex(self._by_worker, worker, session)
+        if worker not in self._by_worker and worker not in self._by_consumer:
+            self.reserved_workers.discard(worker)
+
+    def update_link(self, session: Session, **changes: bytes | int) -> None:
+        """Change fields of a session's `WorkerLink`."""
+        self._rows.get_for_update(session.consumer)
+        self._unindex_worker(session)
+        session.link = structs.replace(session.link, **changes)
+        self._index_worker(session)
 
     def add_token(self, session: Session, token_hash: bytes, until_ms: int, now_ms: int) -> None:
         """Add a token that is valid until `until_ms`. If there are too many, the oldest is revoked (S-7)."""
@@ -233,6 +289,7 @@ class Sessions:
             _unindex(self._by_identity, session.login.identity, session)
         if session.parent:
             _unindex(self._children, session.parent, session)
+        self._unindex_worker(session)
 
     # --- time ---
     def next_due_ms(self) -> int | None:
@@ -326,8 +383,9 @@ def _encode(rows: dict[bytes, Session]) -> bytes:
     parents = tuple((key, session.parent) for key, session in rows.items() if session.parent)
     vhosts = tuple((key, session.vhost) for key, session in rows.items() if session.vhost)
     logins = tuple((key, (each.login, each.deadline_ms)) for key, each in rows.items() if each.login is not None)
+    links = tuple((key, session.link) for key, session in rows.items() if session.link is not _NO_LINK)
     page = SessionsPage(
-        [], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents, vhosts, logins
+        [], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents, vhosts, logins, links
     )
     for session in rows.values():
         page.consumers.append(session.consumer)
@@ -345,12 +403,12 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     uses = column_from_bytes(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
     connections, parents, vhosts = dict(stored.connections), dict(stored.parents), dict(stored.vhosts)
-    logins = dict(stored.logins)
+    logins, links = dict(stored.logins), dict(stored.links)
     for consumer, user, due_ms, token_count, used_ms in rows:
         session = Session(
             user, consumer, connections.get(consumer), parents.get(consumer, b""), vhosts.get(consumer, 0)
         )
-        session.used_ms = used_ms
+        session.used_ms, session.link = used_ms, links.get(consumer, _NO_LINK)
         if consumer in logins:
             session.login, session.deadline_ms = logins[consumer]
         session.due_ms = due_ms

@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
-from sybline.state_machine.queues.leases import isolation, lease_expiry, renewal, requeuing, subscriptions
+from sybline.state_machine.queues.leases import isolation, renewal, requeuing, subscriptions, workers
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.reads.results import DeliveryAllowance, LeaseSupply
 from sybline.state_machine.replies import AckFailure, Delivery, Reason
@@ -68,10 +68,12 @@ class DeliveryReads:
             return found.ready > 0
         return not all(span.is_withheld_from(consumer, now_ms) for span in found.ready_in_order())
 
-    def has_suspects(self, queue: QueueKey) -> bool:
+    def is_held_by_suspects(self, queue: QueueKey, consumer: bytes, login: bytes = b"") -> bool:
         """Return whether a lease command may get nothing although messages are ready (N-11)."""
         found = self._state.queues.get(queue)
-        return found is not None and isolation.has_suspects(found)
+        return found is not None and (
+            isolation.has_suspects(found) or isolation.is_worker_reserved(self._state, found, consumer, login)
+        )
 
     def ready_messages(self, queue: QueueKey) -> int | None:
         """Return how many messages are deliverable, ignoring pause, rate limit and `max_unacked`.
@@ -175,10 +177,15 @@ class DeliveryReads:
             assert span is not None, "a holding names only leased ranges"
             yield from map(found.moves.message_id_of, range(first, span.end))
 
-    def isolates_suspects(self, queue: QueueKey) -> bool:
-        """Return whether a lost consumer of a queue fails only a message that it had alone (N-11)."""
-        found = self._state.queues.get(queue)
-        return found is not None and lease_expiry.isolates_suspects(self._state, found)
+    def spares_lost_messages(self, queue: QueueKey, consumer: bytes, messages: int) -> bool:
+        """Return whether the loss of a consumer with this many messages would fail none of them (N-11)."""
+        state = self._state
+        if (found := state.queues.get(queue)) is None or not workers.isolates_suspects(state, found):
+            return False
+        return messages > 1 or any(
+            each.link.shares_loss if each.consumer == consumer else workers.list_leases(state, (each,))
+            for each in workers.list_sessions(state, consumer)
+        )
 
     def has_job_figures(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has job figures."""

@@ -1,20 +1,37 @@
 """Finds the message that kills its workers, by keeping the suspects apart (N-11, ADR-0060)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Final
 
+from sybline.state_machine.queues.leases import workers
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.suspects import ALONE, Suspects
 from sybline.state_machine.state import State
 
 WORKER_LOST: Final = "WorkerLost: its worker died, lost its connection or timed out while it had only this message"
 SMALLER_GROUPS: Final = 10  # Messages that were lost together are tried again in groups of a tenth of their number.
-_PASSED_MAX: Final = 1_000  # The ranges of suspects that one lease command looks past.
+PASSED_MAX: Final = 1_000  # The ranges of suspects that one lease command looks past.
+_WAIT_PER_DRAIN: Final = 10  # A suspect waits this many times as long as a worker is drained for it.
+_RESERVED_MS: Final = 2_000  # A waiting consumer asks again well within this time.
 
 
-def note_loss(queue: Queue, span: MessageRange, together: int) -> None:
+def note_lost_consumer(state: State, consumer: bytes) -> bool:
+    """Return whether a lost consumer's worker had a single message.
+
+    A worker's consumers end one by one, so the first marks the others. The last would otherwise seem to be alone.
+    """
+    sessions = workers.list_sessions(state, consumer)
+    if sum([holding.messages for _, holding in workers.list_leases(state, sessions)]) > 1:
+        for session in sessions:
+            if not session.link.shares_loss:
+                state.sessions.update_link(session, shares_loss=True)
+    return not any(each.link.shares_loss for each in sessions if each.consumer == consumer)
+
+
+def note_loss(state: State, queue: Queue, span: MessageRange, together: int, *, was_alone: bool) -> None:
     """Narrow down the messages of a lost consumer, which had `together` in all. One loss is ordinary, and is free."""
     if (suspects := queue.suspects) is None:
         suspects = queue.suspects = Suspects(queue)
@@ -23,9 +40,9 @@ def note_loss(queue: Queue, span: MessageRange, together: int) -> None:
         limit = None if suspects.lost_once.at(span.key) is None else max(1, together // SMALLER_GROUPS)
     elif limit > 1:
         limit = max(1, limit // SMALLER_GROUPS)
-    elif together > 1:
+    elif not was_alone:
         limit = ALONE
-    suspects.put(span, limit)
+    suspects.put(span, limit, state.now_ms)
 
 
 def has_suspects(queue: Queue) -> bool:
@@ -33,22 +50,33 @@ def has_suspects(queue: Queue) -> bool:
     return queue.suspects is not None and queue.suspects.limited.messages > 0
 
 
-def _list_held(queue: Queue, consumer: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the count and the limit of each range of suspects that a consumer has."""
-    if queue.suspects is not None and consumer in queue.holdings:
-        for key in queue.holdings[consumer].deadlines:
+def _list_held(leases: Iterable[tuple[Queue, ConsumerLeases]]) -> Iterator[tuple[int, int]]:
+    """Yield the count and the limit of each range of suspects among leases."""
+    for queue, holding in leases:
+        if queue.suspects is None:
+            continue
+        for key in holding.deadlines:
             if (limit := queue.suspects.limit_of(key)) is not None and (span := queue.leased.at(key)) is not None:
                 yield span.count, limit
 
 
-def _identify_worker(state: State, consumer: bytes) -> object:
-    """Return what the consumers of one AMQP worker share, or None. A name like `celery@host` joins connections."""
+def reserve_worker(state: State, queue: Queue, consumer: bytes, *, is_waiting: bool) -> None:
+    """Keep other messages from the worker of a consumer that awaits, or may have, a suspect that runs alone."""
     session = state.sessions.get(consumer)
-    if session is not None and session.parent:
-        session = state.sessions.get(session.parent)
-    if session is None or (connection := session.connection) is None:
-        return None
-    return (connection.address.rpartition(":")[0], connection.client) if "@" in connection.client else session.consumer
+    assert session is not None, "leases belong to a session"
+    until_ms = state.now_ms + _RESERVED_MS if is_waiting else 0
+    state.sessions.update_link(session, reserved_for=queue.number, reserved_until_ms=until_ms)
+
+
+def is_worker_reserved(state: State, queue: Queue, consumer: bytes, login: bytes) -> bool:
+    """Return whether a consumer gets nothing, as its worker runs a suspect alone or awaits one of another queue."""
+    if not (known := state.sessions.reserved_workers) or workers.identify(state, consumer, login) not in known:
+        return False
+    reserved = [each for each in workers.list_sessions(state, consumer, login) if each.link.reserved_for]
+    return workers.isolates_suspects(state, queue) and (
+        any(each.link.reserved_until_ms > state.now_ms and each.link.reserved_for != queue.number for each in reserved)
+        or (1, ALONE) in _list_held(workers.list_leases(state, reserved))
+    )
 
 
 class SuspectAllowance:
@@ -57,50 +85,53 @@ class SuspectAllowance:
     def __init__(self, state: State, queue: Queue, consumer: bytes, login: bytes) -> None:
         """`login` is the client's session, if the consumer has none yet."""
         assert queue.suspects is not None
-        self._state, self._queue, self._consumer, self._login = state, queue, consumer, login
-        self._limit_of = queue.suspects.limit_of
-        self._messages = queue.holdings[consumer].messages if consumer in queue.holdings else 0
-        # Where groups take turns, messages have no common order that overtaking would break.
-        self._passes_left = 0 if queue.turns is None else _PASSED_MAX
-
-    @property
-    def allows_nothing(self) -> bool:
-        return self._messages == 1 and (1, ALONE) in _list_held(self._queue, self._consumer)
+        self._queue, self._now_ms = queue, state.now_ms
+        self._limit_of, self._lost_at_ms = queue.suspects.limit_of, queue.suspects.lost_at_ms
+        self._leases = workers.list_leases(state, workers.list_sessions(state, consumer, login))
+        self._is_idle = not self._leases
+        self._passes_left = PASSED_MAX
+        self.awaits_alone = self.runs_alone = False  # With either, the command must call `reserve_worker`.
 
     @cached_property
     def _held(self) -> list[tuple[int, int]]:
-        """The suspects of the whole worker, because a job of another queue dies with it too."""
-        state, own = self._state, self._queue
-        if own.turns is None or (worker := _identify_worker(state, self._login or self._consumer)) is None:
-            return list(_list_held(own, self._consumer))
-        return [
-            held
-            for queue in filter(has_suspects, state.vhosts[own.vhost].queues.values())
-            for consumer in queue.holdings
-            if consumer == self._consumer or _identify_worker(state, consumer) == worker
-            for held in _list_held(queue, consumer)
-        ]
+        return list(_list_held(self._leases))
+
+    @cached_property
+    def _busy_ms(self) -> int:
+        """The age of the worker's oldest lease, as an estimate of how long it needs to finish all its messages."""
+        starts = (span.since_ms for queue, holding in self._leases for span in queue.leased_ranges(holding))
+        return self._now_ms - min(starts, default=self._now_ms)
 
     def count_allowed(self, span: MessageRange) -> int:
         """Return how many messages of a ready range the consumer may get."""
         if (limit := self._limit_of(span.key)) is None:
             return span.count
         if not self._held:
-            return int(not self._messages) if limit == ALONE else min(limit, span.count)
+            return int(self._is_idle) if limit == ALONE else min(limit, span.count)
         counts, limits = zip(*self._held, strict=True)
         held, lowest = sum(counts), min(limits)
         self._held[:] = [(held, lowest)]  # The next range need not add them up again.
         return int(max(0, min(span.count, min(limit, lowest) - held)))
 
     def try_passing(self, span: MessageRange) -> bool:
-        """Return whether later messages may overtake a range, which has to wait for another suspect."""
-        if not self._passes_left or self.count_allowed(span) or not self._held:
+        """Return whether the consumer may not have a range yet, and gets later messages instead."""
+        if self.count_allowed(span):
             return False
+        options = self._queue.options
+        may_pass = self._queue.turns is not None  # Groups that take turns have no common order to break.
+        if self._limit_of(span.key) == ALONE:
+            # Under a backlog no worker becomes idle by itself, so passing for ever would starve the suspect.
+            self.awaits_alone = self._busy_ms * _WAIT_PER_DRAIN < self._now_ms - self._lost_at_ms(span.key)
+            is_serial = options.single_active_consumer or options.max_unacked == 1
+            may_pass = (may_pass or not is_serial) and not self.awaits_alone
         self._passes_left -= 1
-        return True
+        return may_pass and self._passes_left >= 0
 
     def take(self, span: MessageRange, messages: int) -> None:
         """Note that the consumer gets the first messages of a range."""
-        self._messages += messages
-        if messages and (limit := self._limit_of(span.key)) is not None:
+        if not messages:
+            return
+        self._is_idle = False
+        if (limit := self._limit_of(span.key)) is not None:
             self._held.append((messages, limit))
+            self.runs_alone = limit == ALONE

@@ -4,7 +4,7 @@ from operator import itemgetter
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues import error_budget
-from sybline.state_machine.queues.leases import isolation, requeuing
+from sybline.state_machine.queues.leases import isolation, requeuing, workers
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -45,8 +45,8 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     for number in sorted(state.holders.get(consumer, ())):
         queue = state.numbers[number]
         holding = queue.holdings[consumer]
-        if counted and isolates_suspects(state, queue):
-            used += _release_suspects(state, queue, holding, budget - used)
+        if counted and workers.isolates_suspects(state, queue):
+            used += _release_suspects(state, queue, consumer, budget - used)
         elif counted:
             leases = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items()]
             used += _fail_unacked(state, queue, holding, leases, budget - used, former=b"")[0]
@@ -64,24 +64,20 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     return used
 
 
-def isolates_suspects(state: State, queue: Queue) -> bool:
-    """Only where lost consumers can make a dead letter of a message is it worth holding any back."""
-    has_limit = queue.has_dead_letter_target and requeuing.delivery_limit(state, queue) is not None
-    return has_limit and state.version >= versions.SUSPECTS
-
-
-def _release_suspects(state: State, queue: Queue, holding: ConsumerLeases, budget: int) -> int:
-    """End the leases of a lost consumer, and return the work done. Only its sole message has failed (N-11)."""
+def _release_suspects(state: State, queue: Queue, consumer: bytes, budget: int) -> int:
+    """End the leases of a lost consumer, and return the work done. Only a worker's sole message has failed (N-11)."""
+    holding = queue.holdings[consumer]
+    was_alone = holding.messages > 0 and isolation.note_lost_consumer(state, consumer)
     used, together = 0, holding.messages
     batch_max = _max_redelivery_batch(state, queue, together)
     for span in queue.leased_ranges(holding):
-        if used >= budget and (together == 1 or holding.messages > 1):  # A last one would seem alone to the next tick.
+        if used >= budget:
             break
         used += 1
         queue.end_lease(span)
         span.holder = b""
-        isolation.note_loss(queue, span, together)
-        if together == 1:
+        isolation.note_loss(state, queue, span, together, was_alone=was_alone)
+        if was_alone:
             error_budget.set_error(state, queue, span.key, 1, isolation.WORKER_LOST)
             requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
         else:

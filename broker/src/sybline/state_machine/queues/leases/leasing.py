@@ -11,7 +11,7 @@ from sybline.state_machine.commands import Caller, LeaseMessages, ResumeConsumer
 from sybline.state_machine.meta import Decision
 from sybline.state_machine.queues import side_tables, ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
-from sybline.state_machine.queues.leases import isolation, subscriptions
+from sybline.state_machine.queues.leases import isolation, subscriptions, workers
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.leases.lease_expiry import ensure_lease_record
 from sybline.state_machine.queues.leases.renewal import renewed_deadline_ms
@@ -37,7 +37,7 @@ class _LeasePlan:
     Only the last pair may cover less than its whole range.
     """
 
-    __slots__ = ("for_turns", "fresh", "ready", "renewed")
+    __slots__ = ("for_turns", "fresh", "ready", "renewed", "suspects")
 
     def __init__(self) -> None:
         self.renewed: list[tuple[MessageRange, int]] = []
@@ -45,6 +45,7 @@ class _LeasePlan:
         self.fresh: list[tuple[MessageRange, int]] = []  # The head of `fresh`, which is cheaper to take.
         # If groups take turns, each lease decides which message is next. So the effect fills this room as it goes.
         self.for_turns: ResponseCapacity | None = None
+        self.suspects: isolation.SuspectAllowance | None = None
 
 
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
@@ -85,7 +86,9 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
     plan = _plan_leases(state, queue, command, is_repeated=is_repeated)
-    if not (plan.renewed or plan.ready or plan.fresh or plan.for_turns):
+    if not (
+        plan.renewed or plan.ready or plan.fresh or plan.for_turns or (plan.suspects and plan.suspects.awaits_alone)
+    ):
         return Leased(())
     if holding is None:
         most = limits.CONSUMERS_PER_QUEUE_MAX if state.version >= versions.FLEET_LIMITS else _CONSUMERS_BEFORE_V3
@@ -103,10 +106,10 @@ def _plan_leases(state: State, queue: Queue, command: LeaseMessages, *, is_repea
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.limit_messages(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
-    if queue.suspects is not None and isolation.has_suspects(queue):
-        capacity.suspects = isolation.SuspectAllowance(state, queue, consumer, command.login)
-        if capacity.suspects.allows_nothing:
-            return plan
+    if state.sessions.reserved_workers and isolation.is_worker_reserved(state, queue, consumer, command.login):
+        return plan
+    if queue.suspects is not None and isolation.has_suspects(queue) and workers.isolates_suspects(state, queue):
+        plan.suspects = capacity.suspects = isolation.SuspectAllowance(state, queue, consumer, command.login)
     if queue.throttle is not None:
         capacity.limit_messages(queue.throttle.allowed_deliveries(queue.options, queue.leased.messages, now_ms))
         if queue.turns is not None:
@@ -160,6 +163,8 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _LeasePlan, 
         for span, messages in plan.fresh:
             span.count = messages
             spans.append(_lease_range(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
+    if plan.suspects is not None and (plan.suspects.awaits_alone or plan.suspects.runs_alone):
+        isolation.reserve_worker(state, queue, caller.consumer, is_waiting=plan.suspects.awaits_alone)
     if queue.throttle is not None and (rate := queue.options.rate) is not None:
         granted = sum([span.count for span in spans[len(plan.renewed) :]])
         queue.throttle = queue.throttle.spend_tokens(rate, granted, state.now_ms)
@@ -197,6 +202,8 @@ def transfer_leases(state: State, queue: Queue, spans: list[MessageRange], comma
         queue.end_lease(span)
         span.holder, span.deadline_ms = consumer, deadline_ms
         queue.lease(holding, span)
+    if isolation.has_suspects(queue):
+        isolation.reserve_worker(state, queue, consumer, is_waiting=False)
     return Leased(tuple(_deliveries(queue, spans)))
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
+from sybline.state_machine.queues.leases.isolation import PASSED_MAX
 from sybline.state_machine.queues.leases.response_capacity import (
     ResponseCapacity,
     add_range_to_plan,
@@ -34,6 +35,9 @@ def take_round_robin(queue: Queue, capacity: ResponseCapacity, consumer: bytes, 
                 yield span
         # The next message of a group that has had its turn may have a higher priority than this level.
         while not capacity.is_full and ((top := turns.top_priority()) >= priority or fresh.messages):
+            if capacity.suspects is not None and top >= priority and _is_suspect_next(queue, turns, top):
+                yield from _take_past_suspects(queue, turns, priority, capacity, now_ms)
+                break
             ungrouped = turns.ungrouped.get(priority, 0) if fresh.messages and top <= priority else END
             if top < priority or (ungrouped < END and ungrouped < next(iter(turns.lines[top]))[0]):
                 span = next(fresh.iterate())
@@ -104,6 +108,62 @@ def _take_from_next_groups(
             own.spend_tokens(number, span.count // len(numbers), now_ms, tables.groups)
     group_slots.unblock_and_rotate_groups(queue, numbers, span)
     return span
+
+
+def _is_suspect_next(queue: Queue, turns: GroupRoundRobin, priority: int) -> bool:
+    """Return whether the next turn is that of a suspect, which a rate or a pause has sent back to its group."""
+    number = next(iter(turns.lines[priority]))[2]
+    part = group_slots.next_in_group(queue, number, queue.ensure_attribute_tables().groups[number])
+    return queue.suspects is not None and queue.suspects.limit_of(part.key_at(part.slots)) is not None
+
+
+def _take_past_suspects(
+    queue: Queue, turns: GroupRoundRobin, priority: int, capacity: ResponseCapacity, now_ms: int
+) -> Iterator[MessageRange]:
+    """Serve the turns down to a priority one by one, without the suspects that the consumer may pass (N-11)."""
+    assert capacity.suspects is not None
+    while not capacity.is_full:
+        candidates = _list_candidates(queue, turns, priority, now_ms)
+        number, span = next((each for each in candidates if not capacity.suspects.try_passing(each[1])), (0, None))
+        if span is None or not _trim_to_capacity(queue, span, 1, capacity):
+            return
+        if number:
+            if queue.group_limits is not None:
+                queue.group_limits.spend_tokens(number, 1, now_ms, queue.ensure_attribute_tables().groups)
+            group_slots.unblock_and_rotate_groups(queue, [number], span, may_overtake=True)
+        else:
+            queue.level(priority).fresh.remove(span.key, 1)
+            turns.rotate_ungrouped_to_back(priority)
+        yield span
+
+
+def _list_candidates(
+    queue: Queue, turns: GroupRoundRobin, priority: int, now_ms: int
+) -> Iterator[tuple[int, MessageRange]]:
+    """Yield the ranges that could take a turn, in order, each with its group or 0. The ungrouped one is the last."""
+    fresh = queue.level(priority).fresh
+    for level in sorted((each for each in turns.lines if each >= priority), reverse=True):
+        for ticket, _, number in islice(turns.lines[level], PASSED_MAX):
+            if level == priority and fresh.messages and turns.ungrouped.get(priority, 0) < ticket:
+                break
+            yield from ((number, span) for span in _list_startable(queue, turns, number, now_ms))
+    if fresh.messages:
+        yield 0, next(fresh.iterate())
+
+
+def _list_startable(queue: Queue, turns: GroupRoundRobin, number: int, now_ms: int) -> Iterator[MessageRange]:
+    """Yield a group's blocked ranges that begin within its free slots. So a group with one slot keeps its order."""
+    tables, own = queue.ensure_attribute_tables(), queue.group_limits
+    group = tables.groups[number]
+    if own is not None and own.count_allowed(number, group, now_ms) <= 0:
+        return
+    free = ((turns.limit or 1) if own is None else own.slots_of(number)) - group.slots
+    part, at = group_slots.next_in_group(queue, number, group), 0
+    while at < min(free, part.blocked):
+        span = tables.blocked.range_or_gap_at(part.key_at(part.slots + at), END)[1]
+        assert span is not None
+        at = part.count_blocked_before(span.end)
+        yield span
 
 
 def _trim_to_capacity(queue: Queue, span: MessageRange, messages: int, capacity: ResponseCapacity) -> bool:

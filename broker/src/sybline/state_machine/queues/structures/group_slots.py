@@ -123,10 +123,13 @@ def retake_slots(queue: QueueMessages, span: MessageRange) -> None:
             update_group_schedule(queue, number, tables.groups[number])
 
 
-def unblock_and_rotate_groups(queue: QueueMessages, numbers: Sequence[int], span: MessageRange) -> None:
+def unblock_and_rotate_groups(
+    queue: QueueMessages, numbers: Sequence[int], span: MessageRange, *, may_overtake: bool = False
+) -> None:
     """Unblock `span` for delivery, and move the groups in `numbers` to the back of the round-robin order.
 
-    `span` has either one message from each group, or any number of messages from a single group.
+    `span` has either one message from each group, or any number of messages from a single group. Those need not
+    be its first if the queue has priorities, or with `may_overtake`.
     """
     tables, each = queue.ensure_attribute_tables(), span.count // len(numbers)
     assert queue.turns is not None
@@ -134,7 +137,7 @@ def unblock_and_rotate_groups(queue: QueueMessages, numbers: Sequence[int], span
     queue.unblock(tables, span)
     queue.turns.remove(*groups)
     for number, group in zip(numbers, groups, strict=True):
-        if queue.max_priority and span.key != group.key_at(group.slots):  # With priorities, a turn has one group.
+        if (queue.max_priority or may_overtake) and span.key != group.key_at(group.slots):
             group.retake_slots(span.key, each)
         else:
             group.take_slots(each)

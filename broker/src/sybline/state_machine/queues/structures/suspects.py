@@ -7,7 +7,7 @@ from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 
-ALONE: Final = 0  # The limit of a suspect whose consumer may have no other message at all.
+ALONE: Final = 0  # The limit of a suspect whose worker may have no other message at all.
 
 
 class Suspects:
@@ -32,10 +32,17 @@ class Suspects:
         row = self.limited.at(key)
         return None if row is None else row.failures
 
-    def put(self, span: MessageRange, limit: int | None) -> None:
-        """Give messages a limit, or note their first loss."""
+    def lost_at_ms(self, key: int) -> int:
+        """Return when a suspect last lost its worker."""
+        row = self.limited.at(key)
+        assert row is not None
+        return row.since_ms
+
+    def put(self, span: MessageRange, limit: int | None, now_ms: int) -> None:
+        """Note a loss of messages, and their new limit unless it is their first."""
         self.forget(span.key, span.end)
-        (self.lost_once if limit is None else self.limited).add(MessageRange(span.key, span.count, 0, 0, limit or 0))
+        row = MessageRange(span.key, span.count, 0, 0, limit or 0, since_ms=now_ms)
+        (self.lost_once if limit is None else self.limited).add(row)
 
     def forget(self, start: int, end: int) -> None:
         """Remove the rows in [start, end)."""

@@ -1,0 +1,39 @@
+"""What a worker may get beside the messages that it has (N-11). Each session of the model is a worker of its own."""
+
+from dataclasses import dataclass
+
+from tests.queue_model.message import Message
+from tests.queue_model.queue import Queue
+
+
+@dataclass
+class Worker:
+    consumer: bytes
+    queues: dict[str, Queue]
+    drained_for: Queue | None = None
+    drained_until_ms: int = 0
+
+    @property
+    def held(self) -> list[Message]:
+        return [each for queue in self.queues.values() if queue.isolates for each in queue.held_by(self.consumer)]
+
+    def is_reserved(self, queue: Queue, now_ms: int) -> bool:
+        is_drained = self.drained_for is not queue and now_ms < self.drained_until_ms
+        return queue.isolates and (is_drained or any(each.suspects_max == 0 for each in self.held))
+
+    def may_get(self, queue: Queue, message: Message) -> bool:
+        if message.suspects_max is None or not queue.isolates:
+            return True
+        limits = [each.suspects_max for each in (*self.held, message) if each.suspects_max is not None]
+        return not self.held or len(limits) <= min(limits)
+
+    def is_drained_for(self, message: Message, now_ms: int) -> bool:
+        return message.suspects_max == 0 and all(
+            10 * (now_ms - m.leased_ms) < now_ms - message.lost_ms for m in self.held
+        )
+
+    def passes(self, queue: Queue, now_ms: int, message: Message) -> bool:
+        if self.may_get(queue, message) or self.is_drained_for(message, now_ms):
+            return False
+        is_serial = queue.options.single_active_consumer or queue.options.max_unacked == 1
+        return queue.takes_turns or (message.suspects_max == 0 and not is_serial)
