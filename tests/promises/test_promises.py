@@ -8,14 +8,18 @@ import grpc
 import pytest
 from kombu import Producer, Queue
 
-from sybline import BrokerError
+from sybline import BrokerError, unknown_jobs
 from sybline.celery.transport import countdowns
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.queue_options import FIELDS
 from sybline.service import scans
+from sybline.state_machine import commands as c
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.replies import Done
 from sybline.v1 import queues_pb2 as pb
 from tests.broker.celery.kombu_programs import use
 from tests.support.drain import Drain
+from tests.support.filter_model import call_as
 from tests.support.option_rows import JOBS, OPTION_ROWS, TENANT
 from tests.support.schedules import occurrence
 from tests.support.waiting import wait_for
@@ -206,6 +210,47 @@ async def test_job_that_kills_its_workers_is_the_only_dead_letter_and_says_so(sc
             break
     assert (await scene.bodies("failed"), await scene.bodies()) == (JOBS[:1], JOBS[1:])
     assert "its worker died" in next(scene.api.log.machine.peek("failed", 0)).error
+
+
+async def test_job_that_its_worker_does_not_know_returns_later_without_a_slot_or_a_failed_attempt(scene):
+    if scene.is_stream:
+        return  # No framework consumes one.
+    await scene.create(jobs=JOBS[:2])
+    channel, headers = await scene.amqp.channel(), {"x-deduplication-header": "job 1", **scene.headers}
+    await channel.call("confirm.select")
+    async with scene.consume() as worker:
+        unknown = await worker.receive()
+        copied = unknown_jobs.headers_of_copy(headers | {unknown_jobs.WAITED_HEADER: 60_000}, "NotRegistered: new")
+        channel.publish("q", unknown.body, headers=copied)
+        assert (await channel.receive()).name == "basic.ack"
+        await unknown.ack()
+        await (await worker.receive()).ack()
+        [waiting] = (await scene.call("PeekMessages")).messages
+        assert (waiting.state, "NotRegistered: new" in str(waiting)) == (pb.MESSAGE_STATE_SCHEDULED, True)
+        assert await scene.broker.run_now("q", unique_key="job 1") == 1
+        assert (await worker.receive()).body == JOBS[0]
+        assert [each.failures for each in scene.api.log.machine.peek("q", 0)] == [0]
+
+
+async def test_workers_and_administrators_share_one_dead_letter_queue_that_is_as_private_as_its_source(scene):
+    log, admin = scene.api.log, scene.api.admin
+    peek = c.Permission(Action.PEEK_QUEUE, ("*",), ("first", "second"))
+    assert log.apply(c.CreateRole(admin, "most", "{}", (peek,))) == Done()
+    await scene.api.add_user("reader", "most")
+    for name, order in (("first", 1), ("second", -1)):
+        await scene.create(name, jobs=JOBS[:1])
+        earlier, later = (c.SetJobDefaults(admin, name, True), c.AddDeadLetterQueue(admin, name))[::order]
+        reply, letters = log.apply(earlier), f"{name}-dlq"
+        if scene.is_stream or log.machine.queue_options(name).routes_dead_letters:
+            assert log.machine.queue(letters) is None
+            continue
+        await scene.broker.update_queue(letters, max_messages=7)
+        async with scene.consume(name) as worker, scene.api.client("reader") as reader:
+            await (await worker.receive()).reject()
+            assert reply == log.apply(later) == Done()
+            assert (await scene.bodies(letters), log.machine.queue(letters).size) == (JOBS[:1], 7)
+            with pytest.raises(grpc.RpcError, match=f"has messages of '{name}'"):
+                await call_as(reader, "PeekMessages", name=letters)
 
 
 async def test_occurrence_and_message_of_a_delayed_exchange_each_arrive_once_beside_a_full_queue(scene):

@@ -101,3 +101,14 @@ async def test_resource_without_limits_keeps_those_of_a_worker_and_of_a_command(
     assert "if that resource sets `deadLetterQueue`" in capsys.readouterr().err
     await actors.put(deadLetters=True)
     assert actors.limit == limit
+
+
+@pytest.mark.parametrize("first", ["worker", "command"])
+async def test_resource_widens_a_restricted_list_of_consumers_only_if_it_asks_for_the_queue(world, actors, first):
+    await getattr(actors, first)()
+    await actors.run(f"queues allow {LETTERS} --consume role:ADMIN")
+    both = ("role:ADMIN", "role:CONSUMER")
+    await actors.put(consumers=list(both))
+    assert [world.machine.access_list(each).consumers for each in (QUEUE, LETTERS)] == [both, ("role:ADMIN",)]
+    await actors.put(consumers=list(both), deadLetters=True)
+    assert world.machine.access_list(LETTERS).consumers == both
