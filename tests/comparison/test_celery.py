@@ -112,6 +112,9 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
     packages = case.packages.replace("sentry2", "sentry").split()
     layers = [LAYERS[name] for name in case.packages.split() if name in LAYERS]
 
+    # Before 5.7, a plain gevent worker sends its acks only after two seconds without any frame from the broker.
+    heartbeat_s = 5 if case.pool == "gevent" else events.HEARTBEAT_S
+
     async def scenario(side: Side) -> None:
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
@@ -129,7 +132,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         member=case.member,
         packages=packages,
         settings={"worker_pool_start_method": "spawn"} if case.pool == "spawn" else {},
-        defaults={"broker_heartbeat": events.HEARTBEAT_S} if case.event in events.WITH_SHORT_HEARTBEATS else {},
+        defaults={"broker_heartbeat": heartbeat_s} if case.event in events.WITH_SHORT_HEARTBEATS else {},
     )
     for name in WITH_TRACES.keys() & packages:
         assert any(key.startswith(f"{WITH_TRACES[name]} spans") for key in notes), f"{name} has traced nothing"

@@ -1,6 +1,7 @@
 """Adds the packages of `OPTIONS` to an application, as their manuals say. Each exporter is a mock that makes notes."""
 
 import os
+from weakref import WeakValueDictionary
 
 from observing import OPTIONS, note
 
@@ -44,6 +45,7 @@ def start_ddtrace():
     os.environ["DD_DOGSTATSD_URL"] = f"unix://{os.getcwd()}/statsd"
     os.environ["DD_CELERY_DISTRIBUTED_TRACING"] = "true"
     import ddtrace
+    from celery import Task
     from ddtrace.trace import TraceFilter, tracer
 
     class Mock(TraceFilter):
@@ -53,6 +55,7 @@ def start_ddtrace():
 
     tracer.configure(trace_processors=[Mock()])
     ddtrace.patch(celery=True)
+    Task.__dd_task_span = WeakValueDictionary()  # Two threads could each create a task's first one, and lose a span.
 
 
 def start_opentelemetry():
