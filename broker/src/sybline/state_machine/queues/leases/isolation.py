@@ -23,6 +23,8 @@ def note_lost_consumer(state: State, consumer: bytes) -> bool:
 
     A worker's consumers end one by one, so the first marks the others. The last would otherwise seem to be alone.
     """
+    if (own := state.sessions.get(consumer)) is not None and own.link.shares_loss:
+        return False
     sessions = workers.list_sessions(state, consumer)
     if sum([holding.messages for _, holding in workers.list_leases(state, sessions)]) > 1:
         for session in sessions:
@@ -53,7 +55,7 @@ def has_suspects(queue: Queue) -> bool:
 def _list_held(leases: Iterable[tuple[Queue, ConsumerLeases]]) -> Iterator[tuple[int, int]]:
     """Yield the count and the limit of each range of suspects among leases."""
     for queue, holding in leases:
-        if queue.suspects is None:
+        if queue.suspects is None or not has_suspects(queue):
             continue
         for key in holding.deadlines:
             if (limit := queue.suspects.limit_of(key)) is not None and (span := queue.leased.at(key)) is not None:
