@@ -46,9 +46,12 @@ async def renewals(count: int = 3) -> None:
 
 
 @pytest.fixture
-def quick_timers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(consumers, "RENEW_S", 0.01)
-    monkeypatch.setattr(consumer, "RETRY_S", 0.01)
+async def quick_timers():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(consumers, "RENEW_S", 0.01)
+        patch.setattr(consumer, "RETRY_S", 0.01)
+        yield
+    await asyncio.sleep(0.02)  # A short timer that fired while the loop closes would leave a task that never starts.
 
 
 # --- batches ---
