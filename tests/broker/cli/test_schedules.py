@@ -97,6 +97,22 @@ async def test_claim_keeps_out_others_until_it_expires_and_each_message_renews_i
     assert (await claim("b"), (await broker.queue_info("q")).ready) == (("CLAIM_DENIED", 0), 1)
 
 
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_scheduler_without_claims_takes_a_claimed_run_for_the_last_one(api, broker, has_expired):
+    last_ms = (due_ms := api.log.now_ms()) - 5_000
+    after_last = {"x-sybline-last-run": last_ms}
+    await broker.publish("q", b"job", headers=occurrence(last_ms))
+    await broker.publish("q", b"-", headers=occurrence(0, scheduler="new", claim=due_ms) | after_last)
+    if has_expired:
+        api.log.apply(SetClock(21_000))
+        await broker.publish("q", b"job", headers=occurrence(due_ms + 20_000) | after_last)
+    else:
+        with pytest.raises(sybline.PublishError, match=f"the last run was at {due_ms} "):
+            await broker.publish("q", b"job", headers=occurrence(due_ms - 4) | after_last)
+        await broker.publish("q", b"job", headers=occurrence(due_ms, scheduler="new") | after_last)
+    assert (await broker.queue_info("q")).ready == 2
+
+
 async def test_changes_are_told_apart_in_the_audit_log_and_print_no_raw_line_feed(api, send, typed, capsys):
     await send(0, name="one\ntwo")
     changes = ["pause", "resume", "forget", "forget"]

@@ -154,6 +154,8 @@ class OccurrenceFilter(DuplicateFilter):
         if not sent.last_ms:
             return None
         stored_ms = max((each.due_ms for each in rows.values()), default=0)
+        if sent.due_ms and not sent.scheduler:  # For a scheduler without claims, a claimed run is the last one.
+            stored_ms = max([stored_ms, *(row.claimed_ms for row in rows.values() if self._now_ms < row.claim_end_ms)])
         if stored_ms in (0, sent.last_ms) or (sent.part and stored_ms == sent.due_ms):
             return None
         return Rejected(Reason.WRONG_LAST_RUN, sent.name, (stored_ms, sent.last_ms))
