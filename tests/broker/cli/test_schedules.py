@@ -100,7 +100,7 @@ async def test_claim_keeps_out_others_until_it_expires_and_each_message_renews_i
 @pytest.mark.parametrize("has_expired", [False, True])
 async def test_scheduler_without_claims_takes_a_claimed_run_for_the_last_one(api, broker, has_expired):
     last_ms = (due_ms := api.log.now_ms()) - 5_000
-    after_last = {"x-sybline-last-run": last_ms}
+    after_last = {"x-sybline-last-run": str(last_ms)}
     await broker.publish("q", b"job", headers=occurrence(last_ms))
     await broker.publish("q", b"-", headers=occurrence(0, scheduler="new", claim=due_ms) | after_last)
     if has_expired:
