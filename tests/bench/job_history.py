@@ -72,17 +72,25 @@ async def running_celery(cluster: Cluster) -> AsyncIterator[tuple[sybline.Broker
 
 
 async def measure_cpu(arguments: argparse.Namespace, directory: Path) -> None:
-    """Run the same tasks on three members with and without a history, in alternating order."""
+    """Send tasks to two clusters in turn, so that the machine's changing speed affects both. They swap the history."""
     used_s: dict[bool, list[float]] = {False: [], True: []}
-    with Cluster(directory, amqp=True, settings=STEADY) as cluster:
-        async with running_celery(cluster) as (broker, run_tasks):
+
+    async def measure(cluster: Cluster, run_tasks: RunTasks, *, is_on: bool) -> None:
+        before_s = members_cpu_s(cluster)
+        await run_tasks(arguments.tasks)
+        await asyncio.sleep(FLUSH_S)
+        used_s[is_on].append(members_cpu_s(cluster) - before_s)
+
+    with (
+        Cluster(directory / "one", amqp=True, settings=STEADY) as one,
+        Cluster(directory / "other", amqp=True, settings=STEADY) as other,
+    ):
+        async with running_celery(one) as first, running_celery(other) as second:
             for pair in range(arguments.pairs):
-                for is_on in (bool(pair % 2), not pair % 2):
+                sides = (one, *first, bool(pair % 2)), (other, *second, not pair % 2)
+                for _, broker, _, is_on in sides:
                     await broker.update_queue("jobs", job_history_ms="1d" if is_on else 0)
-                    before_s = members_cpu_s(cluster)
-                    await run_tasks(arguments.tasks)
-                    await asyncio.sleep(FLUSH_S)
-                    used_s[is_on].append(members_cpu_s(cluster) - before_s)
+                await asyncio.gather(*(measure(cluster, run, is_on=is_on) for cluster, _, run, is_on in sides))
     off, on = used_s.values()
     print(
         f"CPU for {arguments.pairs * arguments.tasks:,} tasks: {sum(off):.2f} s without a history, {sum(on):.2f} s "
