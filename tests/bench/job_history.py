@@ -167,7 +167,7 @@ PARTS = {"cpu": measure_cpu, "calls": count_calls, "search": measure_search}
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)} (default: all)")
-    for flag, default in (("tasks", 800), ("pairs", 4), ("records", 1_000_000), ("per-batch", PER_BATCH)):
+    for flag, default in (("tasks", 600), ("pairs", 4), ("records", 1_000_000), ("per-batch", PER_BATCH)):
         parser.add_argument(f"--{flag}", type=int, default=default)
     given = parser.parse_args()
     if unknown := set(given.parts) - PARTS.keys():
