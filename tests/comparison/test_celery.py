@@ -112,7 +112,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
     packages = case.packages.replace("sentry2", "sentry").split()
     layers = [LAYERS[name] for name in case.packages.split() if name in LAYERS]
 
-    # Before 5.7, a plain gevent worker sends its acks only after two seconds without any frame from the broker.
+    # A gevent worker notices a shutdown only after two seconds without any frame from the broker.
     heartbeat_s = 5 if case.pool == "gevent" else events.HEARTBEAT_S
 
     async def scenario(side: Side) -> None:

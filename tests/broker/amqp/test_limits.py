@@ -80,6 +80,14 @@ def pass_ticks(served: AmqpConnection, seconds: float) -> None:
         served._tick()
 
 
+async def test_idle_connection_gets_two_heartbeats_in_each_timeout(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "_TICK_S_MAX", 100.0)
+    channel = await amqp.channel(heartbeat=400)
+    pass_ticks(member_side(amqp, channel), 100 + 400)  # The first tick follows the handshake.
+    await channel.call("basic.qos")
+    assert channel.client.heartbeats == 2
+
+
 async def test_client_is_disconnected_after_two_missed_heartbeats(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "_TICK_S_MAX", 100.0)  # Only the test lets ticks pass.
     channel = await amqp.channel(heartbeat=400)

@@ -240,7 +240,8 @@ class AmqpConnection:
         wire, timeout_s = self.wire, self._tuning.heartbeat
         self._silent_s = 0.0 if wire.has_read or wire.is_reading_paused_by_broker else self._silent_s + self._tick_s
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
-        if timeout_s and self._idle_s + self._tick_s >= timeout_s / 2:
+        # Do not send more often: each frame restarts py-amqp's read timeout, which a gevent worker needs to stop.
+        if timeout_s and self._idle_s + self._tick_s > timeout_s / 2:
             wire.reply(HEARTBEAT)
             self._idle_s = 0.0
         wire.has_read = wire.has_written = False
