@@ -50,13 +50,17 @@ class Fleet:
     def release_long_task(self) -> None:
         (self.side.directory / "released").touch()
 
-    async def finish(self) -> None:
-        """Stop the workers once the queue is empty, and note what the broker has kept."""
+    async def wait_for_acks(self) -> None:
+        """Wait until the queue is empty. A plain gevent worker of an older Celery drops pending acks when it stops."""
 
         async def is_empty() -> bool:
             return not await self._count_messages()
 
         await self.side.wait(is_empty, f"{self.queue} is empty")
+
+    async def finish(self) -> None:
+        """Stop the workers once the queue is empty, and note what the broker has kept."""
+        await self.wait_for_acks()
         for code in await asyncio.gather(*(worker.stop() for worker in self.workers)):
             self.side.note("exit codes", code)
         self.side.note("messages left", await self._count_messages())
@@ -141,6 +145,7 @@ async def removal(fleet: Fleet) -> None:
     sender = await fleet.send()
     await fleet.start_workers()
     await sender.run("collect()")
+    await fleet.wait_for_acks()
     await fleet.workers[0].stop()
     await sender.run(f"send(*{fleet.left_behind})")
     await fleet.start_workers(PLAIN)
@@ -153,6 +158,7 @@ async def mixed_releases(fleet: Fleet) -> None:
     new = await fleet.send(*REPEATED)
     await fleet.start_workers()
     await old.run("collect()")
+    await fleet.wait_for_acks()
     await fleet.workers[0].stop()
     await new.run(f"send(*{COMMON + FEATURES})")
     await fleet.start_workers(releases.LATEST)

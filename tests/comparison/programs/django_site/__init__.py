@@ -1,0 +1,1 @@
+"""A Django project. billiard cannot spawn processes for one that is a namespace package."""
