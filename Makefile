@@ -303,6 +303,8 @@ BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--j
 BENCH.schedules = tests.bench.schedules
 ## the CPU time of a job history under Celery, and a search among a million records
 BENCH.job-history = tests.bench.job_history
+## the memory of a Celery sender during a batch of a million tasks
+BENCH.batch-memory = tests.bench.batch_memory
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n
