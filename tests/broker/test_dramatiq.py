@@ -11,7 +11,7 @@ import dramatiq
 import pytest
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.errors import QueueJoinTimeout
-from dramatiq.middleware import Pipelines, Retries
+from dramatiq.middleware import AgeLimit, Pipelines, Retries
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 
@@ -86,6 +86,21 @@ async def test_newer_call_replaces_the_retry_of_a_debounced_job(sends_exceptions
         assert ["secret" in str(each) for each in await peek(amqp)] == [sends_exceptions]
         await asyncio.to_thread(actor.send, "acme", 2)
         assert [dramatiq.Message.decode(each.body).args for each in await peek(amqp)] == [("acme", 2)]
+
+
+@pytest.mark.parametrize("place", ["middleware", "actor", "message"])
+async def test_unique_message_frees_its_key_at_its_age_limit_without_a_worker(place: str) -> None:
+    limit = {"middleware": {}, "actor": {}, "message": {}, place: {"max_age": 600_000}}
+    async with serving(AgeLimit(**limit["middleware"])) as (amqp, broker):
+        actor = dramatiq.actor(fail, broker=broker, unique=True, **limit["actor"])
+        ids = []
+        for passed_s in (0, 400, 201):
+            amqp.api.log.advance(passed_s)
+            ids.append(
+                (await asyncio.to_thread(actor.send_with_options, args=("acme",), **limit["message"])).message_id
+            )
+        assert [each.job_id for each in await peek(amqp)] == ids[2:]
+        assert [each.job_id for each in await peek(amqp, "default.XQ")] == ids[:1]
 
 
 async def test_unknown_actor_returns_with_its_error_until_its_time_is_over(monkeypatch) -> None:

@@ -198,6 +198,11 @@ def read_tenant(job: str, value: object) -> str:
     return tenant
 
 
+def holds_key(headers: Mapping[str, Any]) -> bool:
+    """Return whether a message keeps a unique key while it waits. It must leave its queue as soon as it has expired."""
+    return headers.get(UNIQUE_KEY_HEADER) not in (None, "") and headers.get(UNIQUE_UNTIL_HEADER) != "none"
+
+
 def is_next_run(key: object, running: Mapping[str, Any]) -> bool:
     """Return whether the running job, which has these headers, sends itself again while it still holds its key."""
     return bool(running.get(UNIQUE_UNTIL_HEADER) == "ack" and key == running.get(UNIQUE_KEY_HEADER))

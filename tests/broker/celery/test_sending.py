@@ -223,12 +223,15 @@ def test_event_of_a_received_task_has_the_eta_that_the_broker_has_waited_for(app
     assert publish.call_args.args[0]["eta"] == "2027-01-01T00:00:00+00:00"
 
 
-def test_expired_unique_part_of_a_chord_stays_for_a_worker_to_revoke(app) -> None:
+def test_expired_part_of_a_chord_stays_for_a_worker_and_no_expired_task_keeps_a_key(app) -> None:
     app.conf.result_backend = "cache+memory://"
     task = app.task(sync, shared=False, unique=True, expires=60)
     task.delay(1)
     chord([task.s(2), task.s(3)], task.s()).delay()
-    assert [has_expiry_grace(each) for each in take_all(app)] == [False, True, True]
+    task.apply_async([4], group_id="group", retries=1)
+    sent = take_all(app)
+    assert [has_expiry_grace(each) for each in sent] == [False, True, True, False]
+    assert [KEY in each for each in sent] == [True, False, False, True]
 
 
 def test_resent_task_that_is_its_own_duplicate_keeps_its_failure(app) -> None:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from kombu.exceptions import ContentDisallowed, SerializationError
 from kombu.utils.json import loads
 
-from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER, UNIQUE_RETRY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.job_options import holds_key
 
 ETA_HEADER: Final = "x-sybline-eta"  # In place of `eta`, for a task that waits in the broker and never in a worker.
 # An expired task stays in its queue for Celery's default `result_expires`, so that a worker can mark it as revoked.
@@ -21,10 +21,7 @@ MALFORMED: Final = (
 
 def has_expiry_grace(headers: Mapping[str, Any]) -> bool:
     """Return whether an expired task stays for a worker to revoke. One with a key would have its successors dropped."""
-    holds_key = headers.get(UNIQUE_KEY_HEADER) not in (None, "") and headers.get(UNIQUE_UNTIL_HEADER) != "none"
-    if headers.get("group") and headers.get(UNIQUE_RETRY_HEADER):  # A chord would wait for this part forever.
-        holds_key = False
-    return "task" in headers and not (headers.get("ignore_result") or holds_key)
+    return "task" in headers and not (headers.get("ignore_result") or holds_key(headers))
 
 
 def read_message(channel: Any, body: bytes, *, tag: str, redelivered: bool) -> Any:

@@ -12,18 +12,20 @@ from typing import Any, Final
 
 from dramatiq import MessageProxy
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
-from dramatiq.common import q_name
+from dramatiq.common import current_millis, q_name
 from dramatiq.errors import ConnectionClosed
+from dramatiq.middleware import AgeLimit
 from dramatiq.results import Results
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
 
+from sybline import limits
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.job_options import JobOptions
+from sybline.job_options import JobOptions, holds_key
 from sybline.job_support import (
     UnsupportedBrokerError,
     check_amqp_server,
@@ -37,6 +39,7 @@ from sybline.job_support import (
 class _Publish:
     headers: dict[str, Any]
     delay_ms: int | None
+    ttl_ms: int | None
     is_duplicate: bool = False
 
 
@@ -107,11 +110,22 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         if not self.send_exceptions and "traceback" in message.options:
             message = message.copy()
             del message.options["traceback"]
-        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay))
+        delay = headers.get(DELAY_HEADER) if delay is None else delay
+        token = _publish.set(_Publish(headers, delay, self._ttl_ms(message, delay) if holds_key(headers) else None))
         try:
             return super().enqueue(message)  # With the delay, it would use its delay queue.
         finally:
             _publish.reset(token)
+
+    def _ttl_ms(self, message: Any, delay_ms: int | None) -> int | None:
+        """Return what is left of `max_age` after the delay. `AgeLimit` would skip the message after that time."""
+        if (limit := next((each for each in self.middleware if isinstance(each, AgeLimit)), None)) is None:
+            return None
+        options = getattr(self.actors.get(message.actor_name), "options", {})
+        if not (max_age := message.options.get("max_age") or options.get("max_age", limit.max_age)):
+            return None
+        left_ms = message.message_timestamp + max_age - current_millis() - (delay_ms or 0)
+        return int(max(0, left_ms)) if left_ms <= limits.TTL_MS_MAX else None
 
     def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
         if signal == "enqueue" and (publish := _publish.get()) is not None:
@@ -191,6 +205,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 def _publish_with_headers(basic_publish: Callable[..., None], *values: Any, **options: Any) -> None:
     if (publish := _publish.get()) is not None and publish.headers:
         options["properties"].headers = publish.headers
+        if publish.ttl_ms is not None:
+            options["properties"].expiration = str(publish.ttl_ms)
     try:
         basic_publish(*values, **options)
     except UnroutableError as error:
