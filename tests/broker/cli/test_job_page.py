@@ -166,6 +166,29 @@ async def test_rescheduling_changes_only_the_due_time(api, broker, typed):
     assert [(await typed(f"{command} {delay}"))[0] for delay in ("1h", "0", "soon")] == [1, 2, 2]
 
 
+async def test_rescheduling_past_the_expiry_of_one_task_changes_none(broker, typed):
+    await send(broker, "a", delay=60)
+    due_ms = int((await read(typed, "peek q"))["messages"][0]["ready_at_ms"])
+    await send(broker, "b", {"expires": datetime.fromtimestamp(due_ms / 1000 + 600, UTC).isoformat()}, delay=60)
+    a, b = (await read(typed, "peek q"))["messages"]
+    command = f"queues reschedule q --id {a['id']} --id {b['id']} --delay"
+    status, text = await typed(f"{command} 2h")
+    assert (status, f"message {b['id']} expires in" in text) == (1, True)
+    assert [each["ready_at_ms"] for each in (await read(typed, "peek q"))["messages"]] == [
+        a["ready_at_ms"],
+        b["ready_at_ms"],
+    ]
+    assert await typed(f"{command} 5m") == (0, "2 messages rescheduled")
+
+
+async def test_retry_is_not_rescheduled_past_its_ttl(broker, typed):
+    await send(broker, "a", ttl=600)
+    async with broker.consume("q") as consumer:
+        await (message := await consumer.receive()).nack(delay=60)
+    command = f"queues reschedule q --id {message.id} --delay"
+    assert [(await typed(f"{command} {delay}"))[0] for delay in ("2h", "5m")] == [1, 0]
+
+
 async def test_jobs_are_flagged_while_they_lack_a_worker_retry_or_run_long(api, broker, typed, monkeypatch):
     async def warnings():
         await api.server.services.job_figures.report()

@@ -35,7 +35,7 @@ class FrameworkJobReader:
         if not may_have_name(body, headers):
             return "", 0, 0
         content = MessageContent(body, headers, "")
-        return content.job(), _to_unix_ms(content.header("eta")), _to_unix_ms(content.header("expires"))
+        return content.job(), to_unix_ms(content.header("eta")), to_unix_ms(content.header("expires"))
 
     def may_have_retries(self, command: Enqueue) -> bool:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():
@@ -62,7 +62,8 @@ def _read_copy(content: MessageContent) -> Copy:
     return content.retries(), int(waited) if waited.isdecimal() and len(waited) <= _DIGITS_MAX else 0
 
 
-def _to_unix_ms(text: str | None) -> int:
+def to_unix_ms(text: str | None) -> int:
+    """Return the time of a header such as `expires`, or 0 if it has none."""
     if text and text != "null":
         with suppress(ValueError, OverflowError):  # A header may be anything.
             time = datetime.fromisoformat(text)

@@ -15,6 +15,7 @@ from sybline.service.audit import ScanAudit
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.errors import call_error
+from sybline.service.job_reader import to_unix_ms
 from sybline.service.job_states import explain_stop, read_time_ms
 from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
@@ -168,10 +169,28 @@ class MessageAdministration:
             raise invalid("ids", "name the messages to reschedule in ids")
         if not 0 < request.delay_ms <= limits.DELAY_MS_MAX:
             raise invalid("delay_ms", "delay_ms must be 1 to {}, not {}", limits.DELAY_MS_MAX, request.delay_ms)
-        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        await self._gate.catch_up_and_authorize(call, PerformAction(Action.PURGE_QUEUE, (request.name,)))
+        await self._check_expiries(call, request)
         reply = await self._gate.execute(call, Reschedule(call.caller, request.name, positions, request.delay_ms))
         assert isinstance(reply, Moved)
         return pb.RescheduleMessagesResponse(rescheduled=reply.count).SerializeToString()
+
+    async def _check_expiries(self, call: Call, request: pb.RescheduleMessagesRequest) -> None:
+        """Raise CallError if a message would pass its TTL or Celery's `expires` before its new time, and never run."""
+        key, machine = call.caller.queue_key(request.name), self._machine()
+        if (queue := machine.queue(key)) is None or queue.stream is not None:  # The command reports that.
+            return
+        found = (each for id_ in sorted(set(request.ids)) for each in machine.peek_one(key, id_))
+        waiting = {each.position: each for each in found if each.state in (SCHEDULED, DELAYED)}
+        deliveries = [Delivery(each.position, 1, each.size_bytes, 0, 0) for each in waiting.values()]
+        now_ms = wall_time(self._api_context)(self._log.now_ms())
+        async for read in self._bodies.read(key, deliveries, within_s=call.remaining_s()):
+            for row in read.rows:
+                expires_ms = to_unix_ms(MessageContent(row.bodies, row.headers, "").header("expires"))
+                ends_ms = min(filter(None, (expires_ms, waiting[row.position].expires_at_ms)), default=0)
+                if 0 < ends_ms <= now_ms + request.delay_ms:
+                    text = "message {} expires in {} s, so it would not run after this delay; nothing was changed"
+                    raise invalid("delay_ms", text, row.position, max(0, ends_ms - now_ms) // 1000)
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
         """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.
