@@ -13,6 +13,8 @@ import sybline.celery
 app = Celery("shop", broker=os.environ["BROKER_URL"])
 sybline.celery.setup(app, history="1d")
 app.conf.update(task_default_queue="reports", worker_proc_alive_timeout=60)
+if Path("secret").exists():
+    app.conf.broker_transport_options = {"send_exceptions": False}
 
 
 @app.task

@@ -10,7 +10,7 @@ import grpc
 from sybline.cli.commands.filter_flags import STATE_LABELS
 from sybline.cli.commands.job_history import find_runs, format_runs
 from sybline.cli.commands.queue_messages import get_queue
-from sybline.cli.member_client import CallFailed, MemberClient
+from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, as_dict, format_duration, format_table
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
@@ -29,7 +29,7 @@ async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not history.enabled:
         notes.append(why_missing or f"Queue {name} has no job history, so finished runs are not known.")
     if found:
-        state, blocks = found[0][1].job_state, [_describe_message(*each) for each in found]
+        state, blocks = found[0][1].job_state or "unknown", [_describe_message(*each) for each in found]
     elif last is not None:
         state = _STATES_AFTER.get(last.outcome, "unknown")
         rows = [("job", last.job), ("tenant", last.group), ("state", state), *_error_rows(last)]
@@ -48,8 +48,8 @@ async def _find_history(client: MemberClient, arguments: Namespace, name: str) -
     request = pb.FindJobRunsRequest(name=name, filter={"job_id": arguments.job_id})
     try:
         return await find_runs(client, arguments, request, _RUNS_MAX), ""
-    except CallFailed as error:
-        if error.code is not grpc.StatusCode.PERMISSION_DENIED:
+    except (CallFailed, MemberTooOld) as error:
+        if isinstance(error, CallFailed) and error.code is not grpc.StatusCode.PERMISSION_DENIED:
             raise
         return pb.FindJobRunsResponse(), f"The history was not searched: {error}"
 
