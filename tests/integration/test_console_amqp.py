@@ -402,6 +402,7 @@ async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_
     await fill(page, "Resume", "nightly is resumed.")
     await expect(row.get_by_text("On time")).to_be_visible()
     await expect(row.get_by_text("Next run: ")).to_be_visible()
+    await expect(row.get_by_text(", skipped: ")).to_be_visible()
     await row.get_by_role("link", name="Find failed runs").click()
     await expect(page).to_have_url(re.compile(r"job.*shop\.report.*failed"))
 

@@ -67,6 +67,9 @@ function actionsOf({ paused, missed_at_ms: missed, skipped_in_a_row: skipped }) 
   return Number(missed) || Number(skipped) ? ["Resume", "Pause", "Forget"] : ["Pause", "Forget"];
 }
 
+const countsOf = ({ runs, skipped, gaps }) =>
+  `Runs: ${count(Number(runs))}, skipped: ${count(Number(skipped))}, gaps: ${count(Number(gaps))}`;
+
 const drawRow = (each) =>
   h(
     "tr",
@@ -76,6 +79,7 @@ const drawRow = (each) =>
       h("small.in", vhostOf(each)),
       h("small.where.narrow", `Last sent: ${formatTime(each.last_run_at_ms)}`),
       h("small.where.narrow", `Next run: ${formatTime(each.next_run_at_ms)}`),
+      h("small.where.narrow", countsOf(each)),
       h("div.links", failuresLink(each)),
     ),
     h("td.text.wide", h("a", { href: pathOf(each.queue, each.vhost) }, each.queue)),
