@@ -147,6 +147,12 @@ DEFAULT_NOW: Final = Patch(
     "_default_now",
     "django-celery-beat starts and expires an entry by this machine's clock, which may be wrong.",
 )
+BEAT_CONNECTION: Final = Patch(
+    "beat",
+    "celery.beat:Scheduler",
+    "_ensure_connected",
+    "Our subclass overrides this private method, because Celery's pauses between attempts would outlast a claim.",
+)
 
 # --- workers ---
 REJECT_ON_WORKER_LOST: Final = Patch(

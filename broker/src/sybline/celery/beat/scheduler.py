@@ -110,7 +110,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         super().close()
         self.drop_connection()  # Celery 5.5 leaves the connection open.
 
-    def _ensure_connected(self) -> Any:
+    def _ensure_connected(self) -> Any:  # See `patches.BEAT_CONNECTION`.
         connection = self.connection
         if not connection.transport_options.get("confirm_publish", True):  # A claim needs its response.
             connection.transport_options = {**connection.transport_options, "confirm_publish": True}
