@@ -53,7 +53,11 @@ SHORT = [
     Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
 ]
-RARE = [Case(events.outage, "fork", NEWEST), Case(mixed_releases, "fork", NEWEST, member=releases.LATEST)]
+RARE = [
+    Case(mixed_releases, "autoscale", "5.6", "once"),
+    Case(events.outage, "fork", NEWEST),
+    Case(mixed_releases, "fork", NEWEST, member=releases.LATEST),
+]
 
 
 def cover_pairs() -> list[Case]:
@@ -83,7 +87,7 @@ def cover_pairs() -> list[Case]:
 def is_possible(case: Case) -> bool:
     if case.event is mixed_releases:  # The last release has faults with the others, and supports no older Celery.
         return (
-            case.pool != "spawn"
+            case.pool in ("threads", "gevent", "solo")  # Its forked processes hang beside OpenTelemetry.
             and case.version >= "5.5"
             and case.packages in ("opentelemetry once", "opentelemetry results")
         )
@@ -118,9 +122,11 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
     async def scenario(side: Side) -> None:
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
-        fleet.faults = ("failing", "unknown", *(() if "--pool" in flags else ("killed", "overdue")))
+        fleet.faults = ("failing", "unknown", "unroutable", *(() if "--pool" in flags else ("killed", "overdue")))
         fleet.left_behind = (*events.COMMON, "postponed")
-        fleet.long_task = "blocking" if case.pool == "solo" else "long"
+        fleet.long_task = (
+            "blocking" if case.pool == "solo" or (case.pool == "gevent" and case.version < "5.5") else "long"
+        )
         await case.event(fleet)
         await fleet.finish()
 

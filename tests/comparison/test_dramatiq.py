@@ -27,7 +27,8 @@ async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name
     command = f"{POOLS[pool]} dramatiq_app --processes=1 --threads={SLOTS}".split()
 
     async def scenario(side: Side) -> None:
-        fleet = Fleet(side, "dramatiq_calls", command, SLOTS, "default", "default.XQ", faults=("failing", "overdue"))
+        fleet = Fleet(side, "dramatiq_calls", command, SLOTS, "default", "default.XQ")
+        fleet.faults = ("failing", "overdue", "unknown")
         await event(fleet)
         await fleet.finish()
 

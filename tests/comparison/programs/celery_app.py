@@ -170,7 +170,7 @@ def overdue():
 
 together, brief, long = task(name="together")(meet), task(name="brief")(work_briefly), task(name="long")(hold)
 interrupted, waiting, lapsed = task(name="interrupted")(hold), echo("waiting"), echo("lapsed", unique=True)
-blocking = task(name="blocking")(hold)  # The long task of a solo worker.
+blocking = task(name="blocking")(hold)  # The long task of a worker that repeats it without `setup`.
 
 if "once" in PACKAGES:
     from celery_once import QueueOnce

@@ -7,6 +7,7 @@ import celery_app as tasks
 from celery import chord, group
 from celery_app import add, app
 from celery_packages import PACKAGES, create_tables
+from kombu.exceptions import InconsistencyError
 from observing import expect, note, note_most_at_once, note_pace, wait_for_runs
 
 _results = []
@@ -114,6 +115,16 @@ def overdue():
 
 def unknown():
     yield app.send_task("unknown")
+
+
+def unroutable():
+    try:
+        app.send_task("unroutable", exchange="amq.direct", routing_key="unbound")
+    except InconsistencyError:
+        note("sending of unroutable", "raises")
+    else:
+        note("sending of unroutable", "returns")
+    return ()
 
 
 def lapsed():

@@ -1,5 +1,6 @@
 """A dramatiq application with an actor of each shape. It notes each run, and each hook of a middleware."""
 
+import os
 import time
 from functools import partialmethod
 
@@ -14,6 +15,12 @@ if IS_CONVERTED:
     from sybline.dramatiq import SyblineBroker as Broker
 else:
     from dramatiq.brokers.rabbitmq import RabbitmqBroker as Broker
+if os.environ["CONVERTED"] == "current":
+    import sybline.unknown_jobs
+
+    sybline.unknown_jobs.WAIT_MS = 1000
+
+_enqueued = {}
 
 
 class Noting(dramatiq.Middleware):
@@ -28,6 +35,9 @@ class Noting(dramatiq.Middleware):
     after_skip_message = partialmethod(note_hook, "after_skip_message")
 
     def before_enqueue(self, broker, message, delay):
+        if id(message) in _enqueued:  # dramatiq calls this hook again after a reconnect.
+            return
+        _enqueued[id(message)] = message
         if message.options.pop("is_due", False):
             note("second enqueues")
         else:

@@ -1,7 +1,7 @@
 """What a sender of the dramatiq application does. The workloads are named as those of `celery_calls`."""
 
 import dramatiq_app as actors
-from dramatiq import group
+from dramatiq import Message, group
 from dramatiq.results import ResultFailure, ResultMissing
 from dramatiq_app import add
 from observing import expect, note, note_most_at_once, note_pace, wait_for_runs
@@ -92,6 +92,10 @@ def debounced():
 
 def expired():
     yield actors.aged.send()
+
+
+def unknown():
+    actors.broker.enqueue(Message("default", "missing", (), {}, {}))
 
 
 def overdue():
