@@ -76,12 +76,21 @@ async def report_occurrences(broker):
             await broker.publish(name, b"-", headers)
 
 
+async def retry_between_scrapes(broker, url):
+    async with broker.consume("retrying") as messages:
+        for count in (1, 2):
+            await broker.publish("retrying", b"job", {"task": "sync"})
+            await (await messages.receive()).nack(delay=3600)
+            await expect(url, 'sybline_job_runs_total{queue="retrying",outcome="requeued"}', [count])
+
+
 async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
     with Cluster(tmp_path / "cluster", members=1) as cluster:
         await cluster.start_and_wait()
         async with sybline.connect(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}") as broker:
             for name in ("countdown", "errors", "paused", "tenant", "tenants", "abandoned", "slow"):
                 await broker.create_queue(name)
+            await broker.create_queue("retrying", job_figures="always", max_attempts=0)
             await broker.create_queue("nightly", dead_letters=True)
             await broker.create_queue("routed", dead_letter_routing_key="errors", max_attempts=1)
             await fill_healthy_queues(broker)
@@ -94,6 +103,7 @@ async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
                 for name, verdict in (("nightly", "reject"), ("routed", "nack")):
                     async with broker.consume(name) as messages:
                         getattr(await messages.receive(), verdict)()
+                await retry_between_scrapes(broker, url)
                 async with broker.consume("slow", prefetch=1) as messages:
                     await messages.receive()
                     await expect_alerts(
@@ -101,6 +111,7 @@ async def test_only_the_queues_whose_work_has_stopped_get_alerts(tmp_path):
                         JobsFailing={"nightly", "routed"},
                         QueueWithoutConsumer={"abandoned", "tenants"},
                         JobsWaitTooLong={"abandoned", "tenants", "slow"},
+                        JobsKeepRetrying={"retrying"},
                         QueuePaused={"paused"},
                         GroupPaused={"tenant", "tenants"},
                         SchedulePaused={"paused"},

@@ -112,8 +112,12 @@ async def limit_and_pause(reader: Reader) -> None:
 
 
 @pytest.mark.timeout(600)
-async def test_each_bullet_of_the_readme_holds(tmp_path: Path) -> None:
+@pytest.mark.parametrize("start_method", ["fork", "spawn"])
+async def test_each_bullet_of_the_readme_holds(tmp_path: Path, start_method: str) -> None:
     with Cluster(tmp_path / "cluster", amqp=True, settings=STEADY) as cluster, Reader(cluster, tmp_path) as reader:
+        if start_method == "spawn":  # It is the default on macOS. On a busy machine, such a process starts slowly.
+            with (tmp_path / "tasks.py").open("a") as application:
+                application.write("\napp.conf.update(worker_pool_start_method='spawn', worker_proc_alive_timeout=60)\n")
         await cluster.start_and_wait()
         await send_twice_and_crash(reader, cluster)
         began_s = time.monotonic()

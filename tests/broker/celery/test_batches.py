@@ -7,6 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from amqp.exceptions import MessageNacked, NotFound
@@ -89,6 +90,16 @@ async def test_alarm_finds_a_full_window_of_tasks_unconfirmed(build) -> None:
     await run(program, backend="cache+memory://", broker_transport_options={"confirm_publish": True})
 
 
+async def test_batch_of_large_tasks_stops_at_4_mib_and_at_its_timeout() -> None:
+    def program(app, _log) -> None:
+        with pytest.raises(OperationalError, match="confirmed no task for 3 seconds"), batch(app, timeout=3) as report:
+            _ = [app.send_task("job", ["x" * 100_000]) for _ in range(UNCONFIRMED_MAX)]
+        assert (report.stored, len(report.unconfirmed)) == (0, (4 << 20) // 100_000 + 1)
+
+    with patch.object(pipeline._ConfirmChannel, "_on_confirm"):  # In an alarm, the socket would fill up first.
+        await run(program)
+
+
 @both_transports
 async def test_report_names_what_a_full_queue_has_rejected(scheme: str) -> None:
     def program(app, _log) -> None:
@@ -111,7 +122,8 @@ async def test_single_call_says_why_it_was_rejected() -> None:
     await run(program, room=1)
 
 
-async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory() -> None:
+@both_transports
+async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory(scheme: str) -> None:
     def send_and_fail(app) -> None:
         for number in range(500):
             app.send_task("counted", [number])
@@ -125,11 +137,12 @@ async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory() -> 
         assert report.stored == log.machine.queue("celery").ready == 500
         assert raised.value.args[0] <= UNCONFIRMED_MAX
 
-    await run(program)
+    await run(program, scheme)
 
 
 @pytest.mark.parametrize("backend", ["rpc://", "cache+memory://"])
-async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_task(backend: str) -> None:
+@both_transports
+async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_task(backend: str, scheme: str) -> None:
     def program(app, _log) -> None:
         task = app.task(job, shared=False, unique=True)
         with batch(app):
@@ -137,11 +150,11 @@ async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_ta
             for wrap in (lambda each: AsyncResult(each.id, app=app), lambda each: ResultSet([each], app=app)):
                 with pytest.raises(TaskRevokedError):
                     wrap(task.delay(1)).get(timeout=HANG_S)
-        with pytest.raises(NACKED) as raised, batch(app):
+        with pytest.raises((*NACKED, PublishError)) as raised, batch(app):
             task.delay(2).get(timeout=HANG_S)
-        assert "get" in [each.name for each in raised.traceback]
+        assert ("get" if scheme == "amqp" else "delay") in [each.name for each in raised.traceback]
 
-    await run(program, room=1, backend=backend)
+    await run(program, scheme, room=1, backend=backend)
 
 
 async def test_threads_and_greenlets_do_not_join_even_with_a_copy_of_the_context() -> None:

@@ -91,6 +91,14 @@ async def test_outage_ends_with_the_latest_occurrence_and_a_short_interruption_w
     assert (await beats.runs_at(901, beats.start(period=2)), beats.row().last_run_ms) == (5, START_MS + 900_000)
 
 
+async def test_occurrence_of_a_debounced_task_is_ready_at_once(claiming):
+    def job(): ...
+
+    (running := claiming.start()).app.task(job, name="job", shared=False, debounce="1h")
+    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 1]
+    assert claiming.api.log.machine.queue("celery").ready == 1
+
+
 async def test_occurrence_is_caught_up_until_the_deadline(beats):
     assert [
         await beats.runs_at(each, beats.start(10_000, beat_cron_starting_deadline=3_600))

@@ -9,11 +9,13 @@ from urllib.parse import quote
 
 import pytest
 
+from sybline.schedule_headers import SCHEDULE_HEADER
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import SYBLINE, ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
 from tests.support.job_apps import serving_jobs
-from tests.support.waiting import HANG_S
+from tests.support.schedules import occurrence
+from tests.support.waiting import HANG_S, wall_clock_s
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "celery -A incident_app worker -n one@host -c 1 --without-mingle --without-gossip"
@@ -41,7 +43,8 @@ async def test_runbooks_lead_to_the_job_and_get_work_going_again(tmp_path):
     async with serving_jobs(tmp_path, "incident_app") as (app, broker, address):
         follow, has_runs = partial(run_section, app, address), partial(has_recorded, address)
         await app.run(
-            "send_invoice.apply_async(['failed'], task_id='failed'); sync.delay()\n"
+            "send_invoice.apply_async(['failed'], task_id='failed', headers={'x-sybline-group': 'acme'})\n"
+            "sync.delay()\n"
             "hang.apply_async(task_id='hung'); send_invoice.delay('waiting')"
         )
         assert "no consumer" in await follow("A queue has no consumer")
@@ -55,14 +58,37 @@ async def test_runbooks_lead_to_the_job_and_get_work_going_again(tmp_path):
         await follow("A job hangs", 1, "hung")
         await app.wait(lambda: app.notes("sent") == [("waiting",)], "the slot is free")
         await broker.update_queue("reports", paused=True)
+        await broker.update_group("reports", "acme", paused=True)
         await follow("Jobs are failing", 1)
         await follow("A pause was forgotten")
+        await follow("A pause was forgotten", 1)
         await app.wait(lambda: has_runs(5), "the dead letter has run")
-        assert re.findall(r" failed +\d +(\w+) .* one@host", await follow("Did it run last night?")) == [
+        assert re.findall(r" failed +acme +\d +(\w+) .* one@host", await follow("Did it run last night?")) == [
             "done",
             "failed",
         ]
         assert len(app.notes("hang")) == 1
+
+
+async def test_resumed_schedule_reaches_its_worker_again(tmp_path):
+    (tmp_path / "repaired").touch()
+    async with serving_jobs(tmp_path, "incident_app") as (app, _, address):
+
+        async def send(name):
+            headers = occurrence(now_ms := int(wall_clock_s() * 1000), now_ms + 3_600_000) | {
+                SCHEDULE_HEADER: "nightly"
+            }
+            await app.run(f"send_invoice.apply_async([{name!r}], headers={headers})")
+
+        app.start_worker(*WORKER.split())
+        await send("before")
+        pause = pb.ConfigureScheduleRequest(name="reports", schedule="nightly", paused=True)
+        await ask(address, "Queues.ConfigureSchedule", pause)
+        await send("during")
+        await run_section(app, address, "A pause was forgotten", 2)
+        await send("after")
+        await app.wait(lambda: ("after",) in app.notes("sent"), "the next occurrence has run")
+        assert app.notes("sent") == [("before",), ("after",)]
 
 
 async def test_hung_actor_does_not_start_again_when_its_worker_is_killed(tmp_path):
