@@ -114,8 +114,15 @@ def header_finder(stored: bytes) -> Callable[[str], object]:
     return find
 
 
+def header_reader(stored: bytes) -> Callable[[str], object]:
+    """Like `header_finder`, for a caller that needs many headers. Each search of an AMQP table walks its entries."""
+    if not is_amqp_header_set(stored):
+        return header_finder(stored)
+    return decode_table(split_properties(stored[1:]).get("headers", b"")).get
+
+
 def _read_amqp_unique_key(stored: bytes) -> bytes:
-    value = decode_table(split_properties(stored[1:]).get("headers", b"")).get(UNIQUE_KEY_HEADER)
+    value = header_reader(stored)(UNIQUE_KEY_HEADER)
     if value is None or isinstance(value, bytes):
         return value or b""
     return (value if isinstance(value, str) else json.dumps(to_json(value))).encode()

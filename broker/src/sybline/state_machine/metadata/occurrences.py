@@ -19,7 +19,7 @@ from sybline.schedule_headers import (
     SCHEDULE_HEADER,
     SCHEDULER_HEADER,
 )
-from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder
+from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder, header_reader
 from sybline.state_machine.metadata.unique_rules import as_text, read_flag
 from sybline.util.text import cut_to_bytes
 
@@ -60,7 +60,7 @@ def read_occurrence(stored: bytes, *, with_claims: bool = False) -> Occurrence |
     """Return the occurrence that a header set names, or None."""
     if stored.find(SCHEDULE_NAME) < 0:
         return None
-    find = header_finder(stored)
+    find = header_reader(stored)
     try:
         # A retry or a republished dead letter has copied its job's headers. `retries` is Celery's counter.
         is_copy = as_text(find("retries")) not in ("", "0") or find("x-death")
