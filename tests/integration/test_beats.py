@@ -145,6 +145,32 @@ async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_
     assert not list(tmp_path.glob("celerybeat*"))
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+async def test_kills_during_a_batch_of_many_entries_double_and_miss_nothing(tmp_path):
+    print(f"seed {SEED}")
+    rng, entries, period_s = random.Random(SEED), 200, 15
+    source = f'app.conf.beat_schedule = {{str(n): {{"task": "job", "schedule": {period_s}}} for n in range({entries})}}'
+
+    async def wait_for_next_runs(count):
+        now_s = wall_clock_s()
+        await wait_for(lambda: sum(beats.dues_s(each)[-1] > now_s for each in beats.seen) >= count, what="the runs")
+
+    async with beside_cluster(tmp_path, source) as beats:
+        running = [beats.start(), beats.start()]
+        await wait_for_next_runs(entries)
+        for _ in range(ROUNDS):
+            victims = {await beats.cluster.wait_leader(), 1}  # The schedulers connect to the first member.
+            await wait_for_next_runs(rng.randint(10, entries // 2))
+            beats.cluster[victim := rng.choice(sorted(victims))].kill()
+            running.pop(rng.randrange(2)).kill()
+            running.append(beats.start())
+            await beats.cluster.restart(victim)
+            await wait_for_next_runs(entries)
+        print(f"{sum(map(len, beats.seen.values()))} occurrences through {ROUNDS} kills")
+        assert [each for each in beats.seen if steps_s(beats, each) != {period_s}] == []
+
+
 async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_path):
     async with beside_cluster(tmp_path, DJANGO, members=1) as beats:
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0

@@ -1,6 +1,8 @@
 """Schedulers on a member whose clock the test moves. tests/integration/test_beats.py has real processes."""
 
 import asyncio
+import itertools
+import socket
 from contextlib import ExitStack, asynccontextmanager
 from types import SimpleNamespace
 
@@ -10,7 +12,9 @@ from celery.schedules import crontab, schedule
 
 from sybline import schedule_headers
 from sybline.celery import setup
+from sybline.celery.application.pipeline import Pipeline
 from sybline.celery.beat import Scheduler
+from sybline.celery.beat import scheduler as scheduler_module
 from sybline.celery.beat.adapting import adapt_scheduler
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, SetClock
@@ -311,6 +315,47 @@ async def test_due_entries_are_sent_in_one_cyclic_order_so_that_schedulers_rarel
         running.add(name=name, task="job", schedule=60, options={"headers": {"customer": name}})
     assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 5]
     assert await customers_in_queue(claiming) in "abcde" * 2
+
+
+def start_batching(beats, monkeypatch):
+    """Return a scheduler that sends its five entries as a batch."""
+    monkeypatch.setattr(scheduler_module, "_BATCH_ENTRIES_MIN", 2)
+    (running := beats.start()).schedule.clear()
+    for name in "abcde":
+        running.add(name=name, task="job", schedule=60, options={"headers": {"customer": name}})
+    return running
+
+
+async def test_many_due_entries_are_sent_once(beats, monkeypatch, caplog):
+    both = start_batching(beats, monkeypatch), start_batching(beats, monkeypatch)
+    assert [await beats.runs_at(each, *both) for each in (10, 60, 90, 120)] == [0, 5, 5, 10]
+    assert "one by one" not in caplog.text
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+@pytest.mark.parametrize("lost", [0, 2, 4])
+async def test_unconfirmed_task_of_a_batch_is_enqueued_once(claiming, monkeypatch, lost, has_arrived):
+    write, numbers = Pipeline._write, itertools.count()
+
+    def lose_connection(pipeline, channel, task):
+        if (number := next(numbers)) != lost or has_arrived:
+            write(pipeline, channel, task)
+        if number == lost:
+            task.state = "unconfirmed"
+            channel.connection.sock.shutdown(socket.SHUT_RDWR)
+
+    monkeypatch.setattr(Pipeline, "_write", lose_connection)
+    running = start_batching(claiming, monkeypatch)
+    assert [await claiming.runs_at(each, running) for each in (10, 60, 61)][-1] == 5
+    assert (sorted(await customers_in_queue(claiming)), next(numbers) > lost) == (list("abcde"), True)
+
+
+async def test_rejected_task_of_a_batch_holds_back_no_other(claiming, monkeypatch):
+    running = start_batching(claiming, monkeypatch)
+    (options := running.schedule["c"].options)["headers"]["x-sybline-catch-up"] = "invalid"
+    assert [await claiming.runs_at(each, running) for each in (10, 60, 61)][-1] == 4
+    del options["headers"]["x-sybline-catch-up"]
+    assert await claiming.runs_at(65, running) == 5
 
 
 async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():

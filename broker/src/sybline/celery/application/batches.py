@@ -44,7 +44,7 @@ class OpenBatch:
             task.options["retry"] = task.call.get("retry", self.app.conf.task_publish_retry)
         if is_pipelined := self._can_pipeline(task):
             self._prepare(task)
-        with self._sending():
+        with self.sending():
             task.position, self._open[self.report.sent] = self.report.sent, task
             self.report.sent += 1
             if is_pipelined:
@@ -72,7 +72,7 @@ class OpenBatch:
     def flush(self) -> None:
         """Wait for all confirms, or raise the error of the batch."""
         connection = self.producer.connection
-        with self._sending():
+        with self.sending():
             try:
                 self._pipeline.flush()
             except (*connection.recoverable_connection_errors, *connection.recoverable_channel_errors) as error:
@@ -83,7 +83,8 @@ class OpenBatch:
             self._unrevoked.popleft().revoke(self.app)
 
     @contextmanager
-    def _sending(self) -> Iterator[None]:
+    def sending(self) -> Iterator[None]:
+        """Count the confirms that arrive during a block. If it raises, give up the batch without waiting."""
         if self._error is not None:
             raise self._error.with_traceback(None)
         try:

@@ -31,7 +31,7 @@ class EntryRunner:
     """Runs one entry. Times in seconds are monotonic, and a missing time in milliseconds is 0."""
 
     def __init__(self, scheduler: Any, key: str, entry: Any) -> None:
-        self._scheduler, self.key, self._record = scheduler, key, Record(scheduler, entry)
+        self._scheduler, self.key, self.record = scheduler, key, Record(scheduler, entry)
         self._clock: ClusterClock = scheduler.cluster_clock
         self._since_ms, self._schedule = self._clock.now_ms(), entry.schedule
         deadline_s = scheduler.app.conf.get(_DEADLINE_SETTING)
@@ -47,7 +47,7 @@ class EntryRunner:
         if entry is None or entry.schedule is not self._schedule:
             self.wake_ms, self.is_removed = 0, entry is None
         if entry is not None:
-            self._record.entry, self._schedule = entry, entry.schedule
+            self.record.entry, self._schedule = entry, entry.schedule
 
     def wait_s(self, now_ms: int, now_s: float) -> float:
         return max(self._retry_s - now_s, min((self.wake_ms - now_ms) / 1000, self._refresh_s - now_s))
@@ -62,12 +62,12 @@ class EntryRunner:
             return self._on_denied(denied.args[0])
         except Exception as error:  # noqa: BLE001 - the scheduler's edge: one entry must not stop the others
             self._scheduler.drop_connection()
-            if state := self._record.read_version_8_error(error):
+            if state := self.record.read_version_8_error(error):
                 return self._on_denied(state)
             wait_s = RETRY_S[min(self._failures, len(RETRY_S) - 1)]
             self._retry_s, self._refresh_s = self._clock.monotonic_s() + wait_s, 0.0
             self._failures += 1
-            log.warning("beat: Cannot send %s, trying again in %g s: %r", self._record.entry.name, wait_s, error)
+            log.warning("beat: Cannot send %s, trying again in %g s: %r", self.record.entry.name, wait_s, error)
             return producer is not None
         self._failures = 0
         return True
@@ -77,14 +77,14 @@ class EntryRunner:
             self._clock.correct(state.clock_ms)
             self._owed = None
             return False
-        if state == self._record.state:
+        if state == self.record.state:
             self._retry_s = self._clock.monotonic_s() + _POLL_S
-        self._record.learn(state)
+        self.record.learn(state)
         self.wake_ms = 0
         return True
 
     def _step(self) -> None:
-        record, is_refresh = self._record, self._refresh_s <= self._clock.monotonic_s()
+        record, is_refresh = self.record, self._refresh_s <= self._clock.monotonic_s()
         record.report_outcome()
         record.route = route_of(self._scheduler.app, record.entry)
         if not record.has_claims:
@@ -115,21 +115,21 @@ class EntryRunner:
 
     def _first_pending_ms(self, times: Timetable, now_ms: int) -> int:
         """Return the first due time that is not done."""
-        state = self._record.state
+        state = self.record.state
         # Without a history of its own, an entry owes only the runs that some scheduler has expected.
         known_ms = 0 if times.has_history else min(self._since_ms, (state.next_ms or now_ms + 1) - 1)
-        return times.after(state.claimed_ms - 1 if state.claimed_ms else max(self._record.last_ms, known_ms)) or 0
+        return times.after(state.claimed_ms - 1 if state.claimed_ms else max(self.record.last_ms, known_ms)) or 0
 
     def _last_run_ms(self) -> int:
         """Return the broker's last run, or else the entry's own, which is usually the scheduler's start."""
-        if self._record.last_ms:
-            return self._record.last_ms
-        ago = self._scheduler.app.now() - maybe_make_aware(self._record.entry.last_run_at)
+        if self.record.last_ms:
+            return self.record.last_ms
+        ago = self._scheduler.app.now() - maybe_make_aware(self.record.entry.last_run_at)
         return max(1, self._clock.now_ms() - max(0, int(1000 * ago.total_seconds())))
 
     def _decide(self, times: Timetable | None, due_ms: int, now_ms: int) -> tuple[bool, int]:
         """Return whether the entry is due, and when to ask again. The application's `is_due` has the last word."""
-        last_ms = self._record.last_ms
+        last_ms = self.record.last_ms
         if self._owed and self._owed[0] == last_ms:
             return True, self._owed[1]
         left_s = max(0, due_ms - now_ms) / 1000 if due_ms else _REFRESH_S
@@ -144,7 +144,7 @@ class EntryRunner:
 
     def _ask(self, last_ms: int, verdict: Any) -> tuple[bool, int]:
         """Call `is_due` with the cluster's time and last run. A `verdict` stands in for that of the schedule."""
-        entry, zone = self._record.entry, self._scheduler.app.timezone
+        entry, zone = self.record.entry, self._scheduler.app.timezone
         with ExitStack() as lent:
             lent.callback(setattr, entry, "last_run_at", entry.last_run_at)
             entry.last_run_at = to_datetime(last_ms).astimezone(zone)
@@ -157,13 +157,13 @@ class EntryRunner:
         return bool(is_due), math.ceil(1000 * (wait_s or _WAIT_S_DEFAULT))
 
     def _is_outage(self, first_ms: int, now_ms: int) -> bool:
-        state = self._record.state
+        state = self.record.state
         is_recent = now_ms - max(first_ms, state.claim_end_ms) <= _OUTAGE_MS and now_ms - first_ms <= _LAG_MS_MAX
-        return not (is_recent and (self._record.last_ms or state.next_ms))
+        return not (is_recent and (self.record.last_ms or state.next_ms))
 
     def _run(self, times: Timetable | None, first_ms: int, now_ms: int) -> None:
         """Claim and send the first pending occurrence, or after an outage the latest."""
-        record, name = self._record, self._record.entry.name
+        record, name = self.record, self.record.entry.name
         is_outage = times is not None and self._is_outage(first_ms, now_ms)
         due_ms = times.latest(first_ms, now_ms) if times and is_outage else first_ms
         next_ms = (times.after(due_ms) or 0) if times else 0
@@ -182,14 +182,16 @@ class EntryRunner:
 
     def _send(self, times: Timetable | None, due_ms: int, next_ms: int, *, ran_ms: int) -> str:
         """Run the application's code. Return the outcome, or "" if the broker knows it from the task."""
-        record, entry, state = self._record, self._record.entry, self._record.state
+        record, entry, state = self.record, self.record.entry, self.record.state
         headers = record.headers(next_ms) | {names.DUE_HEADER: due_ms}
         if times is None and state.sent_unclaimed and (last_ms := state.due_ms or self._last_run_ms()) < due_ms:
             headers[names.LAST_RUN_HEADER] = last_ms
         if times and not (record.has_claims or times.has_history):
             headers[names.CATCH_UP_HEADER] = due_ms <= self._since_ms
         is_numbered = record.has_claims and bool(state.claimed_ms or not self._scheduler.is_one_publish(record))
-        tasks = OccurrenceTasks(entry.name, headers, self._clock.now_ms, is_numbered)
+        tasks = OccurrenceTasks(
+            entry.name, headers, self._clock.now_ms, is_numbered, record.has_claims and not is_numbered
+        )
         tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
         # A scheduler without claims may have been faster, and then counts the run itself.
         self.was_first = tasks.is_enqueued or not (tasks.count and state.sent_unclaimed)

@@ -1,5 +1,6 @@
 """A beat scheduler of which any number can run. One claims an occurrence, and calls `apply_entry` (ADR-0057)."""
 
+import logging
 import random
 from collections import deque
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from celery.app.routes import MapRoute
 from kombu.common import ignore_errors
 
 from sybline.celery import patches
+from sybline.celery.application.batches import open_batch
 from sybline.celery.application.sending import has_setup
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock
@@ -22,6 +24,8 @@ from sybline.celery.mixins import Extension
 from sybline.clock import Clock, SystemClock
 
 _SLEEP_S_MAX: Final = 5.0
+_BATCH_ENTRIES_MIN: Final = 100  # Fewer are sent within about a second anyway.
+log = logging.getLogger(__name__)
 
 
 def _share_work(due: list[EntryRunner]) -> Iterator[EntryRunner]:
@@ -87,6 +91,20 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
+        due, others = self._list_ready()
+        plain = [each for each in due if each.record.has_claims and self.is_one_publish(each.record)]
+        if len(plain) >= _BATCH_ENTRIES_MIN:
+            self._send_batch(plain)
+            due, others = self._list_ready()
+        for runner in chain(_share_work(due), others):
+            if not runner.attempt():
+                return RETRY_S[0]
+        now_ms, now_s = self.cluster_clock.now_ms(), self.cluster_clock.monotonic_s()
+        waits_s = (each.wait_s(now_ms, now_s) for each in self.entry_runners.values())
+        return float(max(0.0, min(self.max_interval, _SLEEP_S_MAX, *waits_s)))
+
+    def _list_ready(self) -> tuple[list[EntryRunner], list[EntryRunner]]:
+        """Follow the present entries. Return those whose time has come, and those that have another step to take."""
         clock, runners, entries = self.cluster_clock, self.entry_runners, self.schedule
         if clock.has_stepped():
             runners.clear()
@@ -98,13 +116,21 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         now_ms, now_s = clock.now_ms(), clock.monotonic_s()
         ready = [each for each in runners.values() if each.wait_s(now_ms, now_s) <= 0]
         due = [each for each in ready if 0 < each.wake_ms <= now_ms]
-        others = [each for each in ready if not 0 < each.wake_ms <= now_ms]
-        for runner in chain(_share_work(due), others):
-            if not runner.attempt():
-                return RETRY_S[0]
-        now_ms, now_s = clock.now_ms(), clock.monotonic_s()
-        waits_s = (each.wait_s(now_ms, now_s) for each in runners.values())
-        return float(max(0.0, min(self.max_interval, _SLEEP_S_MAX, *waits_s)))
+        return due, [each for each in ready if not 0 < each.wake_ms <= now_ms]
+
+    def _send_batch(self, due: list[EntryRunner]) -> None:
+        """Claim each occurrence while the task of the previous one awaits its confirm."""
+        try:
+            with open_batch(self.app, is_group=True, producer=self.producer) as batch, batch.sending():
+                for runner in _share_work(due):
+                    if not runner.attempt() or "producer" not in vars(self):
+                        raise ConnectionError(f"the batch has ended at {runner.key}")
+        except Exception as error:  # noqa: BLE001 - the scheduler's edge
+            log.warning("beat: Sending the remaining entries one by one: %r", error)
+            self.drop_connection()
+            # These start anew from the broker's records, where a task that has not arrived still has its claim.
+            for key in [each.key for each in due if each.was_first]:
+                del self.entry_runners[key]
 
     def close(self) -> None:
         super().close()

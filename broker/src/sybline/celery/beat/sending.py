@@ -40,6 +40,7 @@ class OccurrenceTasks:
     headers: dict[str, Any]
     now_ms: Callable[[], int]
     is_numbered: bool  # Otherwise the first task stands for the whole occurrence.
+    ends_claim: bool  # The broker then takes the outcome from that task, so nothing here needs to know it.
     count: int = 0
     is_enqueued: bool = False
     error: Exception | None = None  # Celery's `apply_entry` only logs it.
@@ -61,7 +62,8 @@ class OccurrenceTasks:
         token = send_hook.set(None)  # A task that a signal's receiver sends meanwhile is an ordinary one.
         try:
             result = send(self._mark(name, options))
-            self.is_enqueued |= not getattr(result, "is_duplicate", False)  # In a batch, this waits for the confirm.
+            # In a batch, `is_duplicate` waits for the confirm.
+            self.is_enqueued |= self.ends_claim or not getattr(result, "is_duplicate", False)
         except Exception as error:
             if not isinstance(error, EncodeError | TypeError | ValueError):  # No retry helps an invalid call.
                 self.error = error
