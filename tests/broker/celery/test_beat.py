@@ -5,10 +5,12 @@ import itertools
 import socket
 from contextlib import ExitStack, asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
-from celery import Celery, Task, beat
+from celery import Celery, Task, beat, signals
 from celery.schedules import crontab, schedule
+from kombu import pools
 
 from sybline import schedule_headers
 from sybline.celery import setup
@@ -318,18 +320,20 @@ async def test_due_entries_are_sent_in_one_cyclic_order_so_that_schedulers_rarel
 
 
 def start_batching(beats, monkeypatch):
-    """Return a scheduler that sends its five entries as a batch."""
+    """Return a scheduler that sends its five entries as a batch, in their order."""
     monkeypatch.setattr(scheduler_module, "_BATCH_ENTRIES_MIN", 2)
+    monkeypatch.setattr(scheduler_module, "random", SimpleNamespace(randrange=lambda _: 0))
     (running := beats.start()).schedule.clear()
     for name in "abcde":
         running.add(name=name, task="job", schedule=60, options={"headers": {"customer": name}})
     return running
 
 
-async def test_many_due_entries_are_sent_once(beats, monkeypatch, caplog):
+async def test_batch_sends_each_entry_once(beats, monkeypatch, caplog):
+    monkeypatch.setattr(scheduler_module, "open_batch", opened := Mock(wraps=scheduler_module.open_batch))
     both = start_batching(beats, monkeypatch), start_batching(beats, monkeypatch)
     assert [await beats.runs_at(each, *both) for each in (10, 60, 90, 120)] == [0, 5, 5, 10]
-    assert "one by one" not in caplog.text
+    assert (opened.called, "one by one" in caplog.text) == (both[0].has_claims, False)
 
 
 @pytest.mark.parametrize("has_arrived", [False, True])
@@ -350,12 +354,30 @@ async def test_unconfirmed_task_of_a_batch_is_enqueued_once(claiming, monkeypatc
     assert (sorted(await customers_in_queue(claiming)), next(numbers) > lost) == (list("abcde"), True)
 
 
-async def test_rejected_task_of_a_batch_holds_back_no_other(claiming, monkeypatch):
+async def test_rejected_task_of_a_batch_holds_back_no_other(claiming, monkeypatch, caplog):
     running = start_batching(claiming, monkeypatch)
     (options := running.schedule["c"].options)["headers"]["x-sybline-catch-up"] = "invalid"
     assert [await claiming.runs_at(each, running) for each in (10, 60, 61)][-1] == 4
     del options["headers"]["x-sybline-catch-up"]
-    assert await claiming.runs_at(65, running) == 5
+    assert (await claiming.runs_at(65, running), "one by one" in caplog.text) == (5, True)
+
+
+async def test_invalid_entry_of_a_batch_skips_no_other(claiming, monkeypatch):
+    (running := start_batching(claiming, monkeypatch)).schedule["b"].options["headers"]["weights"] = {1: "a"}
+    assert [await claiming.runs_at(each, running) for each in (10, 60, 120)] == [0, 4, 8]
+
+
+async def test_task_that_a_receiver_sends_during_a_batch_is_stored_when_its_call_returns(claiming, monkeypatch):
+    def audit(**_):
+        running.app.send_task("audit", queue="audit")
+        stored.append(claiming.api.log.machine.queue("audit").ready)
+
+    running, stored = start_batching(claiming, monkeypatch), []
+    signals.after_task_publish.connect(audit, sender="job")
+    claiming.callback(signals.after_task_publish.disconnect, audit, sender="job")
+    claiming.callback(pools.reset)
+    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 5]
+    assert stored == [1, 2, 3, 4, 5]
 
 
 async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():

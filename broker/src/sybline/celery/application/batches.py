@@ -28,6 +28,7 @@ class OpenBatch:
         self.report = BatchReport()
         self.dropped_from_groups: set[str] = set()  # Task ids, until their group has marked its results.
         self.owner: object = _caller()
+        self.required_header = ""  # If it is set, tasks without this header are sent singly.
         self._pipeline = Pipeline(producer, timeout_s)
         self._open: dict[int, OutgoingTask] = {}
         self._unrevoked: deque[OutgoingTask] = deque()
@@ -35,7 +36,7 @@ class OpenBatch:
         self._has_confirms = (
             bool(producer.connection.transport_options.get("confirm_publish", True)) or not self._is_amqp
         )
-        self._error: BaseException | None = None
+        self.error: BaseException | None = None
 
     def add(self, task: OutgoingTask, producer: Any) -> None:
         """Publish a task, for which Celery has chosen this producer."""
@@ -85,8 +86,8 @@ class OpenBatch:
     @contextmanager
     def sending(self) -> Iterator[None]:
         """Count the confirms that arrive during a block. If it raises, give up the batch without waiting."""
-        if self._error is not None:
-            raise self._error.with_traceback(None)
+        if self.error is not None:
+            raise self.error.with_traceback(None)
         try:
             yield
             while self._pipeline.confirmed:
@@ -110,7 +111,7 @@ class OpenBatch:
             self.dropped_from_groups.add(task.id)
 
     def _fail(self, error: BaseException) -> None:
-        self._error = error
+        self.error = error
         for task in list(self._open.values()):
             if task.state in ("stored", "duplicate"):
                 self._count(task)
@@ -125,7 +126,7 @@ class OpenBatch:
         try:
             yield
         except BaseException as error:
-            if self._error is None or self._error not in (error, error.__cause__):
+            if self.error is None or self.error not in (error, error.__cause__):
                 self.flush()  # Its error wins: after Celery's `Retry`, a worker would ack a task whose retry is lost.
             raise
         self.flush()
@@ -143,6 +144,12 @@ def _own_batches() -> list[OpenBatch]:
 def find_batch(app: Any) -> OpenBatch | None:
     """Return the caller's open batch for an application, or for a proxy of it."""
     return next((each for each in _own_batches() if each.app.amqp is app.amqp), None)
+
+
+def batch_of(app: Any, task: OutgoingTask) -> OpenBatch | None:
+    """Return the batch that a task joins."""
+    batch = find_batch(app)
+    return batch if batch and (not batch.required_header or batch.required_header in task.options["headers"]) else None
 
 
 def flush_batches() -> None:

@@ -17,7 +17,7 @@ from celery.utils.imports import instantiate
 from sybline import limits
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_KEY_HEADER
-from sybline.celery.application.batches import find_batch, flush_batches
+from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.result_keys import KeyFreeing
 from sybline.celery.application.task_headers import TaskHeaders
@@ -76,7 +76,7 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         result.ignored = True
     if task.state == "duplicate":
         result.is_duplicate = True
-        if find_batch(app) is None:
+        if batch_of(app, task) is None:
             task.revoke(app)
     return result
 
@@ -165,7 +165,7 @@ class _TaskProducer:
         # The other transport always does this.
         if options.get("expiration") is not None and isinstance(link_of(self._producer.connection), AmqpLink):
             options["expiration"] = _ttl_s(options["expiration"], options["headers"])
-        if (batch := find_batch(self._app)) is None:
+        if (batch := batch_of(self._app, self._task)) is None:
             self._task.publish(self._producer)
         else:
             batch.add(self._task, self._producer)

@@ -22,6 +22,7 @@ from sybline.celery.beat.timetables import Timetable, timetable_of
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension
 from sybline.clock import Clock, SystemClock
+from sybline.schedule_headers import SCHEDULE_HEADER
 
 _SLEEP_S_MAX: Final = 5.0
 _BATCH_ENTRIES_MIN: Final = 100  # Fewer are sent within about a second anyway.
@@ -122,8 +123,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         """Claim each occurrence while the task of the previous one awaits its confirm."""
         try:
             with open_batch(self.app, is_group=True, producer=self.producer) as batch, batch.sending():
+                batch.required_header = SCHEDULE_HEADER  # No claim would bring back a task of a signal's receiver.
                 for runner in _share_work(due):
-                    if not runner.attempt() or "producer" not in vars(self):
+                    if not runner.attempt() or batch.error or "producer" not in vars(self):
                         raise ConnectionError(f"the batch has ended at {runner.key}")
         except Exception as error:  # noqa: BLE001 - the scheduler's edge
             log.warning("beat: Sending the remaining entries one by one: %r", error)
