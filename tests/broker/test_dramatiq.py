@@ -93,14 +93,24 @@ async def test_unique_message_frees_its_key_at_its_age_limit_without_a_worker(pl
     limit = {"middleware": {}, "actor": {}, "message": {}, place: {"max_age": 600_000}}
     async with serving(AgeLimit(**limit["middleware"])) as (amqp, broker):
         actor = dramatiq.actor(fail, broker=broker, unique=True, **limit["actor"])
+        await work_until(broker, lambda: queue(amqp).has_job_defaults)
         ids = []
-        for passed_s in (0, 400, 201):
+        for passed_s in (0, 400, 201, 601):
             amqp.api.log.advance(passed_s)
             ids.append(
                 (await asyncio.to_thread(actor.send_with_options, args=("acme",), **limit["message"])).message_id
             )
-        assert [each.job_id for each in await peek(amqp)] == ids[2:]
-        assert [each.job_id for each in await peek(amqp, "default.XQ")] == ids[:1]
+        assert [each.job_id for each in await peek(amqp)] == ids[3:]
+        assert [each.job_id for each in await peek(amqp, "default.XQ")] == [ids[0], ids[2]]
+
+
+async def test_retry_that_will_be_too_old_drops_no_new_call() -> None:
+    async with serving(AgeLimit()) as (amqp, broker):
+        actor = dramatiq.actor(fail, broker=broker, unique=True, max_age=200_000)
+        await asyncio.to_thread(actor.send, "acme")
+        await work_until(broker, lambda: queue(amqp).scheduled and not queue(amqp).leased)
+        await asyncio.to_thread(actor.send, "acme")
+        assert queue(amqp).ready == 1
 
 
 async def test_unknown_actor_returns_with_its_error_until_its_time_is_over(monkeypatch) -> None:

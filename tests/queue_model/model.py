@@ -418,6 +418,7 @@ class Model(Messages):
         self._attach_dlq(
             queue, limits.JOB_DEAD_LETTERS, limits.JOB_DEAD_LETTER_BYTES, QueueFeatures(overflow="drop_oldest")
         )
+        queue.has_job_defaults = True
         queue.max_attempts = queue.max_attempts if queue.max_attempts > 0 else 5
         if not queue.options.group_max_unacked:
             self._change(queue, structs.replace(queue.options, group_max_unacked=10_000))

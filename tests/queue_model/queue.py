@@ -26,6 +26,7 @@ class Queue(Flow):
     user: str
     own_dlq: "Queue | None" = None
     declared: tuple[int, int, bool] = (0, 0, False)  # The limits that a redeclaration repeats.
+    has_job_defaults: bool = False
     is_dlq_added: bool = False  # A command, a file or a resource has asked for it later.
     published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
     taken_until_ms: dict[str, int] = field(default_factory=dict)  # Of those whose messages had their own time.

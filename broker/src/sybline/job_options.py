@@ -203,6 +203,11 @@ def holds_key(headers: Mapping[str, Any]) -> bool:
     return headers.get(UNIQUE_KEY_HEADER) not in (None, "") and headers.get(UNIQUE_UNTIL_HEADER) != "none"
 
 
+def without_key(headers: Mapping[str, Any]) -> dict[str, Any]:
+    """Return headers without the unique key and its rule."""
+    return {name: value for name, value in headers.items() if name not in KEY_HEADERS}
+
+
 def is_next_run(key: object, running: Mapping[str, Any]) -> bool:
     """Return whether the running job, which has these headers, sends itself again while it still holds its key."""
     return bool(running.get(UNIQUE_UNTIL_HEADER) == "ack" and key == running.get(UNIQUE_KEY_HEADER))

@@ -25,7 +25,7 @@ from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.job_options import JobOptions, holds_key
+from sybline.job_options import JobOptions, holds_key, without_key
 from sybline.job_support import (
     UnsupportedBrokerError,
     check_amqp_server,
@@ -102,7 +102,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             raise
 
     def _enqueue(self, message: Any, delay: int | None) -> Any:
-        headers = build_headers(message, self._job_options.get(message.actor_name), delay)
+        headers = build_headers(message, own := self._job_options.get(message.actor_name), delay)
+        is_debounced = own is not None and own.debounce_s
+        ttl_ms = self._ttl_ms(message, delay) if holds_key(headers) and not is_debounced else None
+        if ttl_ms == 0:  # It will be too old to run once it is due.
+            headers, ttl_ms = without_key(headers), None
         if UNIQUE_KEY_HEADER in headers and self.confirm_delivery:
             headers[extensions.RETURN_DUPLICATE_HEADER] = True
         if GROUP_HEADER in headers:
@@ -110,8 +114,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         if not self.send_exceptions and "traceback" in message.options:
             message = message.copy()
             del message.options["traceback"]
-        delay = headers.get(DELAY_HEADER) if delay is None else delay
-        token = _publish.set(_Publish(headers, delay, self._ttl_ms(message, delay) if holds_key(headers) else None))
+        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay, ttl_ms))
         try:
             return super().enqueue(message)  # With the delay, it would use its delay queue.
         finally:

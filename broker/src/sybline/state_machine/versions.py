@@ -132,6 +132,7 @@ KEYS_FREED_BEFORE_RESULTS: Final = 9  # A worker can free the key of an unacked 
 RESCHEDULING: Final = 9  # The due time of a scheduled or delayed message can be changed (F-24).
 
 # --- release 0.9.0 ---
+EXPIRED_JOBS_KEPT: Final = 9  # A queue with job defaults is no delay queue, so its dead letters are no duplicates.
 RECOGNIZED_RETRIES: Final = 9  # A retry needs no mark where the broker can tell that it is one (F-22).
 LISTED_KEYS: Final = 9  # A cancel or a replacement finds a waiting message, even if that does not take its key (F-23).
 SUSPECTS: Final = 9  # A lost worker fails only a message that it had alone, and suspects are kept apart (N-11).

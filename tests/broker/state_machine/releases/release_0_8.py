@@ -75,6 +75,17 @@ def retry_without_a_mark_is_a_duplicate(log):
     assert log.ids("q") == running
 
 
+@before("EXPIRED_JOBS_KEPT")
+def expired_job_is_a_duplicate_of_an_earlier_dead_letter(log):
+    log.queue("failed")
+    log.queue("q", message_ttl_ms=1_000, dead_letter_routing_key="failed")
+    log.do(c.SetJobDefaults(log.root, "q", True))
+    for _ in range(2):
+        log.send("q", headers={"x-deduplication-header": "k", "x-unique-until": "ack"})
+        log.one_tick(2_000)
+    assert (log.ids("q"), len(log.ids("failed"))) == ([], 1)
+
+
 @before("LISTED_KEYS")
 def cancel_misses_a_message_that_does_not_take_its_key(log):
     for name, options in {"plain": {}, "routing": {"dead_letter_routing_key": "plain"}}.items():

@@ -24,7 +24,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.celery.application.task_options import find_options
 from sybline.celery.envelope import ETA_HEADER
-from sybline.job_options import KEY_HEADERS, OPTION_NAMES, holds_key, is_next_run, to_delay_ms
+from sybline.job_options import KEY_HEADERS, OPTION_NAMES, holds_key, is_next_run, to_delay_ms, without_key
 from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
@@ -38,7 +38,6 @@ _DELIVERY_HEADERS: Final = (
     REDRIVEN_HEADER,
     "x-death",
 )
-_UNIQUE_HEADERS: Final = (*KEY_HEADERS, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER)
 _RESEND_KEY_PREFIX: Final = "resend/"
 _RESEND_KEY_MS: Final = 300_000
 # The header and the arguments of the chord that is being sent.
@@ -71,7 +70,7 @@ class TaskHeaders:
                 self.values = self._own.unique_headers(self._args, self._kwargs, self._tenant) | self.values
         # An expired part stays until a worker reports it to its chord. With a key, it would have new calls dropped.
         if options.get("chord") and options.get("expires") is not None and holds_key(self.values):
-            self.values = {name: value for name, value in self.values.items() if name not in _UNIQUE_HEADERS}
+            self.values = without_key(self.values)
         key = self.values.get(UNIQUE_KEY_HEADER)
         if key is not None and (self._is_part_of_job() or is_next_run(key, self._inherited)):
             self.values[UNIQUE_RETRY_HEADER] = True
@@ -96,7 +95,7 @@ class TaskHeaders:
             if self._options.get("task_id") == inherited.get("id"):  # `retry(headers=…)` replaces them all.
                 kept = {name: inherited[name] for name in (GROUP_HEADER, *KEY_HEADERS) if name in inherited}
         elif key and key == given.get(UNIQUE_KEY_HEADER) and str(key).startswith(f"{self._running.name}:"):
-            stale.update(_UNIQUE_HEADERS)
+            stale.update(KEY_HEADERS, (UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER))
         return kept | {name: value for name, value in given.items() if name not in stale}
 
     def _add_tenant(self) -> None:
@@ -161,7 +160,7 @@ def _headers_of(request: Any) -> dict[str, Any]:
     """Return a running task's headers. `request.headers` lacks them if a tracer has added one named `headers`."""
     headers = {**(request.headers or {}), **vars(request)}
     if str(headers.get(UNIQUE_KEY_HEADER)).startswith(_RESEND_KEY_PREFIX):
-        return {name: value for name, value in headers.items() if name not in KEY_HEADERS}
+        return without_key(headers)
     return headers
 
 

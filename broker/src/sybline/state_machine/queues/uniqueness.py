@@ -157,9 +157,11 @@ def _carry(queue: Queue, key: int, rule: UniqueRule) -> None:
         queue.ensure_unique_keys().carried.append(key, 1, 0 if rule.for_ms is None else rule.for_ms + 1)
 
 
-def carried_rule(queue: Queue, key: int) -> UniqueRule | None:
+def carried_rule(state: State, queue: Queue, key: int) -> UniqueRule | None:
     """Return the rule of an expired message if its next queue must treat it as a publish."""
     if queue.unique is None or (row := queue.unique.carried.at(key)) is None:
+        return None
+    if queue.has_job_defaults and state.version >= versions.EXPIRED_JOBS_KEPT:
         return None
     _, digest, flags = next(queue.unique.of_messages.between(key, key + 1))
     return UniqueRule(digest, own_until(flags), row[2] - 1 if row[2] else None)

@@ -53,7 +53,7 @@ def plan_move(state: State, queue: Queue, key: int, size_bytes: int, info: DeadL
     if not routed:
         may_drop = owed or (queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters)
         return MovePlan(() if may_drop else (ROUTES,), has_route=False)
-    rule = uniqueness.carried_rule(queue, key) if info.reason in (EXPIRED, DUE) else None
+    rule = uniqueness.carried_rule(state, queue, key) if info.reason in (EXPIRED, DUE) else None
     plan = _sort_targets(state, queue, key, size_bytes, (t for t in routed if not info.closes_cycle(t.name)), rule)
     if plan.full:
         plan = _plan_split(state, queue, key, plan)
