@@ -60,8 +60,8 @@ def read_occurrence(stored: bytes, *, with_claims: bool = False) -> Occurrence |
     """Return the occurrence that a header set names, or None."""
     if stored.find(SCHEDULE_NAME) < 0:
         return None
-    find = header_reader(stored)
     try:
+        find = header_reader(stored)
         # A retry or a republished dead letter has copied its job's headers. `retries` is Celery's counter.
         is_copy = as_text(find("retries")) not in ("", "0") or find("x-death")
         return None if is_copy else parse_occurrence(find, with_claims=with_claims)
