@@ -19,7 +19,7 @@ def own_modules() -> list[Path]:
 def test_no_init_file_shadows_the_standard_library() -> None:
     forbidden = [ROOT / "operator/__init__.py", ROOT / "broker/__init__.py"]
     found = [p for p in forbidden if p.exists()] + list((ROOT / "tests").rglob("__init__.py"))
-    assert found == []
+    assert found == [ROOT / "tests/comparison/programs/django_site/__init__.py"]  # Only other processes import it.
 
 
 @pytest.mark.slow
@@ -172,7 +172,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         ),
         "broker/src/sybline/client/handlers.py",
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
-        "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of one entry, and retries.
+        "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
         "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
         "broker/src/sybline/celery/application/batches.py",  # It completes its report, and raises the error again.
