@@ -127,7 +127,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
                 for runner in _share_work(due):
                     if not runner.attempt() or batch.error or "producer" not in vars(self):
                         raise ConnectionError(f"the batch has ended at {runner.key}")
-        except Exception as error:  # noqa: BLE001 - the scheduler's edge
+        except Exception as error:  # noqa: BLE001 - whatever has ended the batch, each entry gets its own try
             log.warning("beat: Sending the remaining entries one by one: %r", error)
             self.drop_connection()
             # These start anew from the broker's records, where a task that has not arrived still has its claim.
