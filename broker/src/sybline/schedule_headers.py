@@ -19,7 +19,7 @@ JOB_HEADER: Final = "x-sybline-job"
 SCHEDULE_HEADERS: Final = (*OCCURRENCE_HEADERS, SCHEDULER_HEADER, CLAIM_HEADER, OUTCOME_HEADER, PART_HEADER, JOB_HEADER)
 CLAIM_DENIED: Final = "CLAIM_DENIED"  # The reason over gRPC, and the reply text of the basic.return over AMQP.
 
-# Before state version 9, an error has only a text. Schedulers of 0.8.0 read the time that follows these words.
+# In release 0.8.0, these errors have only a text, so its schedulers read the time that follows these words.
 CLUSTER_TIME_TEXT: Final = "the cluster's time is "
 LAST_RUN_TEXT: Final = "the last run was at "
 

@@ -77,6 +77,18 @@ async def test_run_that_is_given_up_is_missed_until_the_schedule_is_resumed(api,
     assert "on time" in (await typed("schedules list"))[1]
 
 
+async def test_wrong_time_is_rejected_with_the_right_one_as_a_field(api, broker):
+    start_ms = api.log.now_ms()
+    await broker.publish("q", b"job", headers=occurrence(start_ms - 10))
+    with pytest.raises(sybline.PublishError) as stale:
+        await broker.publish("q", b"job", headers=occurrence(start_ms, **{"last-run": 1}))
+    assert (stale.value.reason, int(stale.value.metadata["due_ms"])) == ("WRONG_LAST_RUN", start_ms - 10)
+    with pytest.raises(sybline.PublishError) as early:
+        await broker.publish("q", b"job", headers=occurrence(start_ms + 3_600_000))
+    assert early.value.reason == "WRONG_CLOCK"
+    assert start_ms <= int(early.value.metadata["clock_ms"]) <= api.log.now_ms()
+
+
 async def test_claim_keeps_out_others_until_it_expires_and_each_message_renews_it(api, broker):
     due_ms = api.log.now_ms()
 

@@ -337,6 +337,18 @@ def _template_mapper(code: str, template: str) -> _Mapper:
     return lambda rejected: call_error(code, template, rejected.subject, *rejected.values, reason=rejected.reason.name)
 
 
+def _wrong_time_mapper(field: str, template: str) -> _Mapper:
+    """Return the mapper for a scheduler's wrong time. The right one is in the field that a denied claim has for it."""
+    return lambda rejected: call_error(
+        "FAILED_PRECONDITION",
+        template,
+        rejected.subject,
+        *rejected.values,
+        reason=rejected.reason.name,
+        metadata={field: rejected.values[0]},
+    )
+
+
 def _claim_denied_error(rejected: Rejected) -> CallError:
     text = "the claim on the schedule {} is denied; the error's metadata has the schedule's state"
     fields = dict(zip(ScheduleState._fields, rejected.values, strict=True))
@@ -394,11 +406,11 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.LAST_BINDING: _template_mapper("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
     Reason.NOT_DEAD_LETTER: _template_mapper("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
-    Reason.WRONG_CLOCK: _template_mapper(
-        "FAILED_PRECONDITION", CLUSTER_TIME_TEXT + "{1} ms, not {2}: correct the clock that sends the schedule {0}"
+    Reason.WRONG_CLOCK: _wrong_time_mapper(
+        "clock_ms", CLUSTER_TIME_TEXT + "{1} ms, not {2}: correct the clock that sends the schedule {0}"
     ),
-    Reason.WRONG_LAST_RUN: _template_mapper(
-        "FAILED_PRECONDITION", LAST_RUN_TEXT + "{1} ms, not {2}: decide again whether the schedule {0} is due"
+    Reason.WRONG_LAST_RUN: _wrong_time_mapper(
+        "due_ms", LAST_RUN_TEXT + "{1} ms, not {2}: decide again whether the schedule {0} is due"
     ),
     Reason.CLAIM_DENIED: _claim_denied_error,
     Reason.SCHEDULE_NOT_FOUND: _template_mapper("NOT_FOUND", "queue {0} has no schedule {1}"),

@@ -25,6 +25,21 @@ def occurrence_has_one_message_whatever_its_part(log):
     assert len(log.ids("q")) == 1
 
 
+@before("SCHEDULE_CLAIMS")
+def dead_letter_that_an_occurrence_pushes_out_is_no_run_in_its_target(log):
+    key = {"x-deduplication-header": "k"}
+    log.queue("target", "both", unique_until="ack")
+    log.queue("full", "both", size=1, overflow="skip")
+    log.queue("short", "both", size=1, overflow="drop_oldest", dead_letter_exchange="failed")
+    log.do(c.DeclareExchange(log.root, "failed", "fanout"))
+    log.do(c.AddBinding(log.root, "failed", "", "target"))
+    log.send("both", headers=key)
+    log.send("both")
+    before_count = len(log.ids("target"))
+    log.send("both", headers=key | occurrence(log.now_ms))
+    assert len(log.ids("target")) == before_count + 1
+
+
 @before("MAILBOX_PATTERNS")
 def mailbox_pattern_is_an_ordinary_name(log):
     log.queue("a.celery.pidbox")

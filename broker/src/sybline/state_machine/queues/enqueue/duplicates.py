@@ -207,9 +207,8 @@ class DuplicateFilter:
     def _replace_along_route(self, stretch: _Stretch, writer: PublishWriter) -> list[Queue]:
         """Also delete the job on the other side of a delayed exchange, if no queue misses its replacement."""
         number, (_, _, rule) = stretch.part.run.key_number, next(iter(stretch.unique_keys.values()))
-        before = {each: each.read_only_counters.published for each in self._routes[number]}
         takers = writer.store(*stretch)
-        if all(each.read_only_counters.published > count for each, count in before.items()):
+        if set(takers).issuperset(self._routes[number]):
             for queue in self._other_queues(number):
                 waiting = waiting_jobs.find_waiting(queue, rule)
                 waiting_jobs.delete_waiting(self._state, queue, waiting, removal.REPLACED)

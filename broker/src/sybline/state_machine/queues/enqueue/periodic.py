@@ -11,7 +11,7 @@ from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.occurrences import SCHEDULE_NAME, Occurrence, read_occurrence
 from sybline.state_machine.queues import schedules
-from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Outcomes, Routes
+from sybline.state_machine.queues.enqueue.duplicates import DuplicateFilter, Routes
 from sybline.state_machine.queues.enqueue.parts import SameKeyMessages
 from sybline.state_machine.queues.enqueue.writer import PublishWriter
 from sybline.state_machine.queues.queue import Queue
@@ -81,8 +81,7 @@ class OccurrenceFilter(DuplicateFilter):
             writer.rejections[number] = KeyRejected(number, why, before)
         rows = self._read_rows(names)
         takers = dict.fromkeys(each for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused)
-        store = self._store_unique if self._has_claims else self._store_as_version_8
-        outcomes = store(part, first, tuple(takers), writer)
+        outcomes = self._store_unique(part, first, tuple(takers), writer)
         if writer.stored[number] == before:  # It is rejected, and its scheduler sends it again.
             return
         for queue, row in rows.items():
@@ -91,14 +90,6 @@ class OccurrenceFilter(DuplicateFilter):
             # A schedule that depends on its last run has no next time, so only its announcements keep it.
             if (changed := self._row_after(sent, row, is_stored=outcomes.get(queue))) != row or sent.last_ms:
                 schedules.put(self._state, queue, names[queue], replace(changed, changed_ms=now_ms))
-
-    def _store_as_version_8(
-        self, part: SameKeyMessages, first: int, queues: tuple[Queue, ...], writer: PublishWriter
-    ) -> Outcomes:
-        """That version also counts a run if a queue gets a dead letter that the message pushes out of another."""
-        before = {each: each.read_only_counters.published for each in queues}
-        outcomes = self._store_unique(part, first, queues, writer)
-        return outcomes | {each: True for each in queues if each.read_only_counters.published > before[each]}
 
     def _name_in(self, queue: Queue, name: str, number: int) -> str:
         """Return the name of a schedule's row. Routes share a holding queue, and must not share its schedules."""
