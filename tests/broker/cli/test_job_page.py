@@ -166,6 +166,12 @@ async def test_rescheduling_changes_only_the_due_time(api, broker, typed):
     assert [(await typed(f"{command} {delay}"))[0] for delay in ("1h", "0", "soon")] == [1, 2, 2]
 
 
+async def test_rescheduling_ignores_the_header_expires_of_a_message_that_is_no_task(broker, typed):
+    await broker.publish("q", b"coupon", headers={"expires": "1970-01-01T00:00:01+00:00"}, delay=60)
+    [coupon] = (await read(typed, "peek q"))["messages"]
+    assert await typed(f"queues reschedule q --id {coupon['id']} --delay 2h") == (0, "1 message rescheduled")
+
+
 async def test_rescheduling_past_the_expiry_of_one_task_changes_none(broker, typed):
     await send(broker, "a", delay=60)
     due_ms = int((await read(typed, "peek q"))["messages"][0]["ready_at_ms"])

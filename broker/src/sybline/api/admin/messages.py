@@ -186,7 +186,8 @@ class MessageAdministration:
         now_ms = wall_time(self._api_context)(self._log.now_ms())
         async for read in self._bodies.read(key, deliveries, within_s=call.remaining_s()):
             for row in read.rows:
-                expires_ms = to_unix_ms(MessageContent(row.bodies, row.headers, "").header("expires"))
+                content = MessageContent(row.bodies, row.headers, "")
+                expires_ms = to_unix_ms(content.header("expires")) if content.header("task") else 0
                 ends_ms = min(filter(None, (expires_ms, waiting[row.position].expires_at_ms)), default=0)
                 if 0 < ends_ms <= now_ms + request.delay_ms:
                     text = "message {} expires in {} s, so it would not run after this delay; nothing was changed"
