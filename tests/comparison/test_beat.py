@@ -58,3 +58,4 @@ async def test_entries_run_on_the_same_days_through_outages_and_switches(tmp_pat
 
     notes = await compare(tmp_path, scenario, layers=["time-machine"], packages=["beat"], schedulers=count)
     assert notes["days of every 30 from day 0"] == [0, 30, 60]
+    assert notes["days of punctual"] == notes["days of reloaded"] == ["at noon"]

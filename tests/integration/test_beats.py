@@ -194,6 +194,30 @@ async def test_entries_of_django_celery_beat_run_once_with_two_schedulers(tmp_pa
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1800)
+async def test_kills_of_database_schedulers_and_leaders_double_and_miss_nothing(tmp_path):
+    print(f"seed {SEED}")
+    rng = random.Random(SEED)
+    async with beside_cluster(tmp_path, DJANGO + ENTRIES.replace("(1, 3)", "()")) as beats:
+        assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
+        running = [beats.start() for _ in range(3)]
+        for _ in range(ROUNDS):
+            await wait_for(lambda: all((tmp_path / f"started-{each.pid}").exists() for each in running), what="beats")
+            await wait_for_runs(beats, 1)
+            await asyncio.sleep(rng.random())
+            for _ in range(2):
+                running.pop(rng.randrange(len(running))).kill()
+            running += [beats.start(), beats.start()]
+            beats.cluster[leader := await beats.cluster.wait_leader()].kill()
+            await wait_for_runs(beats, 1)
+            await beats.cluster.restart(leader)
+        _, *later_s = (round(b - a, 3) for a, b in pairwise(beats.dues_s("every 1")))  # The first run is late.
+        print(f"{len(later_s)} occurrences through {ROUNDS} failovers")
+        assert set(later_s) == {1}
+        assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]
+
+
+@pytest.mark.slow
 def test_idle_entries_cause_no_search_through_all_schemas(tmp_path):
     command, environment = [sys.executable, "-c", APPLICATION + DJANGO + SEARCHES], os.environ | {"BROKER": "memory://"}
     output = subprocess.check_output(command, cwd=tmp_path, env=environment, stderr=subprocess.STDOUT, timeout=HANG_S)
@@ -211,6 +235,25 @@ async def test_scheduler_of_release_0_8_doubles_no_run_beside_a_new_one(tmp_path
         await wait_for_runs(beats, 3)
         old.kill()
         await wait_for_runs(beats, 2)
+        assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
+        assert min(steps_s(beats, "own")) > 0.99
+        assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]
+
+
+@pytest.mark.slow
+async def test_schedulers_double_no_run_on_a_member_of_release_0_8(tmp_path):
+    source, program = DJANGO + ENTRIES.replace("(1, 3)", "(2,)"), releases.installed(releases.EIGHTH).program
+    async with beside_cluster(tmp_path, source, members=1, program=program) as beats:
+        assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
+        running = beats.start()
+        await wait_for(lambda: beats.seen["own"], what="a last run that later schedulers must learn")
+        for scheme in ("sybline", "amqp"):
+            former, running = running, beats.start(scheme=scheme)
+            await wait_for((tmp_path / f"started-{running.pid}").exists, what="the next scheduler")
+            await wait_for_runs(beats, 2)
+            former.kill()
+            count = len(beats.seen["own"]) + 2
+            await wait_for(lambda count=count: len(beats.seen["own"]) >= count, what=f"runs over {scheme}")
         assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
         assert min(steps_s(beats, "own")) > 0.99
         assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]

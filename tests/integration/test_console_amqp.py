@@ -386,18 +386,19 @@ async def test_stream_page_charts_retained_messages_and_reader_rates(page: Page,
     await expect(page.locator(".readers tbody td").nth(3)).to_have_text("2.0")
 
 
-async def test_phone_shows_a_skipping_schedule_on_the_overview_and_leads_to_its_failures(
-    page: Page, amqp: Amqp
+@pytest.mark.parametrize(("outcome", "status"), [("skipped", "Skipping (1 in a row)"), ("missed", "Missed")])
+async def test_phone_shows_a_failing_schedule_on_the_overview_and_leads_to_its_failures(
+    page: Page, amqp: Amqp, outcome: str, status: str
 ) -> None:
     channel, now_ms = await amqp.channel(), amqp.api.log.now_ms()
     await channel.call("queue.declare", queue="reports", durable=True)
-    skipped = occurrence(0, now_ms + 600_000, scheduler="a", claim=now_ms, outcome="skipped", job="shop.report")
-    channel.publish("reports", b"", headers=skipped)
+    ended = occurrence(0, now_ms + 600_000, scheduler="a", claim=now_ms, outcome=outcome, job="shop.report")
+    channel.publish("reports", b"", headers=ended)
     await page.set_viewport_size({"width": 375, "height": 700})
     await log_in(page)
-    await page.get_by_role("link", name="Skipping (1 in a row)").click()
+    await page.get_by_role("link", name=status).click()
     row = page.get_by_role("row").filter(has_text="nightly")
-    await expect(row.get_by_text("Skipping (1 in a row)")).to_be_visible()
+    await expect(row.get_by_text(re.compile(re.escape(status)))).to_be_visible()
     await row.get_by_role("button", name="Resume").click()
     await fill(page, "Resume", "nightly is resumed.")
     await expect(row.get_by_text("On time")).to_be_visible()

@@ -49,10 +49,12 @@ class Beats(ExitStack):
 
 
 @asynccontextmanager
-async def beside_cluster(directory, source, members=3):
+async def beside_cluster(directory, source, members=3, program=None):
     """Yield the `Beats` of an application that ends with `source`."""
     (directory / "shop.py").write_text(APPLICATION + source)
     with Cluster(directory / "cluster", members=members, amqp=True) as cluster, Beats(cluster, directory) as beats:
+        for each in cluster.members if program else ():
+            cluster[each].program = program
         await cluster.start_and_wait()
         async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             await broker.create_queue("celery", max_attempts=0)

@@ -67,7 +67,10 @@ async def serving_beats(scheme, version=versions.KNOWN):
         await asyncio.to_thread(made.close)
 
 
-@pytest.fixture(params=[("amqp",), ("amqp", 8), pytest.param(("sybline",), marks=pytest.mark.slow)], ids=str)
+OVER_GRPC = [pytest.param(each, marks=pytest.mark.slow) for each in (("sybline",), ("sybline", 8))]
+
+
+@pytest.fixture(params=[("amqp",), ("amqp", 8), *OVER_GRPC], ids=str)
 async def beats(request, monkeypatch):
     if 8 not in request.param:  # Times must come from fields. The member has already built its texts.
         for each in ("CLUSTER_TIME_TEXT", "LAST_RUN_TEXT"):
@@ -244,6 +247,20 @@ async def test_another_scheduler_sends_what_a_killed_one_has_not(claiming, kille
     assert other.applied == 0
     await claiming.runs_at(35, other)
     assert (await customers_in_queue(claiming), claiming.row().gaps) == ("abc" * 3, 0)
+
+
+async def test_another_scheduler_takes_over_from_one_whose_code_keeps_raising(claiming):
+    both = broken, _ = claiming.start(kind=Several), claiming.start(kind=Several)
+    broken.customers = None
+    assert [await claiming.runs_at(each, *both) for each in (10, 60, 70, 79, 81, 90)] == [0, 0, 0, 0, 3, 3]
+    assert broken.applied == 1
+
+
+async def test_only_scheduler_repeats_code_that_has_raised(claiming):
+    (running := claiming.start(kind=Several)).customers = None
+    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 0]
+    running.customers = "abc"
+    assert await claiming.runs_at(90, running) == 3
 
 
 async def test_tasks_that_a_full_queue_has_rejected_follow_the_others(claiming):

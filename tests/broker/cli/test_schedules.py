@@ -61,9 +61,17 @@ async def test_schedule_is_skipping_until_a_run_is_stored_but_not_for_a_pause(ap
     page = render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
     assert 'sybline_schedule_skipped_in_a_row{queue="q",schedule="nightly"} 2\n' in page
     await send(-20)
+    assert "last sent" in (await typed("schedules list"))[1].lower()
     assert "on time" in (await typed("schedules list"))[1]
     await typed("schedules pause q nightly")
     await send(-10)
+    assert "skipped_in_a_row{" not in render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
+
+
+async def test_pause_ends_the_alert_of_a_skipping_schedule(api, send, typed):
+    for each in (-50, -40):
+        await send(each, unique_key="k", unique_until="ack")
+    await typed("schedules pause q nightly")
     assert "skipped_in_a_row{" not in render_schedule_metrics([api.log.machine.vhost(0)], api.log.now_ms())
 
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import time_machine
 from beat_app import add, app, note_rows, prepare
 from celery import beat, signals
-from django_celery_beat.models import ClockedSchedule, CrontabSchedule
+from django_celery_beat.models import ClockedSchedule, CrontabSchedule, PeriodicTask, PeriodicTasks, SolarSchedule
 from observing import IS_CONVERTED, OPTIONS, note
 
 START = datetime(2025, 1, 1, 3, tzinfo=UTC)
@@ -36,6 +36,7 @@ def add_entries(day):
         clocked=ClockedSchedule.objects.create(clocked_time=now + timedelta(1)),
         one_off=True,
     )
+    add(f"noon after day {day}", solar=SolarSchedule.objects.create(event="solar_noon", latitude=day, longitude=135))
     for name, fields in {"nightly": {}, "monthly": {"day_of_month": 15}}.items():
         add(f"{name} after day {day}", crontab=CrontabSchedule.objects.create(minute=0, hour=2, **fields))
 
@@ -62,6 +63,30 @@ def note_enqueued(day):
             note(f"days of {message.payload[0][0]}", day)
 
 
+def switch_back_after_punctual_run(traveller, name, *, reloads):
+    """Send a solar entry right at its event. With `reloads`, the application's code reads changed entries meanwhile."""
+
+    def read_changed_entries(**_):
+        if reloads:
+            PeriodicTasks.update_changed()
+            note("entries during a send", list(scheduler.schedule))
+
+    PeriodicTask.objects.update(enabled=False)
+    add(name, solar=(noon := SolarSchedule.objects.first()))
+    send_due_entries(scheduler := start_scheduler(IS_CONVERTED))
+    traveller.shift(noon.schedule.remaining_estimate(app.now()) + timedelta(seconds=2))
+    signals.after_task_publish.connect(read_changed_entries)
+    send_due_entries(scheduler)
+    signals.after_task_publish.disconnect(read_changed_entries)
+    scheduler.close()
+    note_enqueued("at noon")
+    traveller.shift(60)
+    send_due_entries(scheduler := start_scheduler(has_setup=False))
+    scheduler.close()
+    note_enqueued("after the switch")
+    note(f"count of {name}", PeriodicTask.objects.get(name=name).total_run_count)
+
+
 app.conf.broker_transport_options = {"confirm_publish": True}
 with time_machine.travel(START, tick=False) as traveller:
     prepare()
@@ -79,3 +104,5 @@ with time_machine.travel(START, tick=False) as traveller:
         for scheduler in schedulers:
             scheduler.close()
         note_rows()
+    switch_back_after_punctual_run(traveller, "punctual", reloads=False)
+    switch_back_after_punctual_run(traveller, "reloaded", reloads=True)

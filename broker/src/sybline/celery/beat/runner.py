@@ -13,7 +13,7 @@ from sybline import schedule_headers as names
 from sybline.celery import patches
 from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.record import DeniedError, Record
-from sybline.celery.beat.sending import OccurrenceTasks, route_of
+from sybline.celery.beat.sending import ApplyError, OccurrenceTasks, route_of
 from sybline.celery.beat.timetables import Timetable
 
 RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
@@ -22,6 +22,7 @@ _OUTAGE_MS: Final = 15_000  # Through a shorter interruption, such as a failover
 _LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
 _UNCLAIMED_CATCH_UP_MS: Final = 3_600_000  # Without claims, a catch-up runs the application's code on a guess.
 _REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment has left, before the alert fires.
+_HANDOVER_S: Final = limits.SCHEDULE_CLAIM_MS / 1000 + 5  # An earlier retry would renew a broken scheduler's claim.
 _POLL_S: Final = 0.5  # While another scheduler has the claim.
 _WAIT_S_DEFAULT: Final = 5.0
 log = logging.getLogger(__name__)
@@ -64,7 +65,8 @@ class EntryRunner:
             self._scheduler.drop_connection()
             if state := self.record.read_version_8_error(error):
                 return self._on_denied(state)
-            wait_s = RETRY_S[min(self._failures, len(RETRY_S) - 1)]
+            hands_over = isinstance(error, ApplyError) and self.record.has_claims
+            wait_s = _HANDOVER_S if hands_over else RETRY_S[min(self._failures, len(RETRY_S) - 1)]
             self._retry_s, self._refresh_s = self._clock.monotonic_s() + wait_s, 0.0
             self._failures += 1
             log.warning("beat: Cannot send %s, trying again in %g s: %r", self.record.entry.name, wait_s, error)

@@ -121,6 +121,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def _send_batch(self, due: list[EntryRunner]) -> None:
         """Claim each occurrence while the task of the previous one awaits its confirm."""
+        for runner in due:
+            runner.was_first = False
         try:
             with open_batch(self.app, is_group=True, producer=self.producer) as batch, batch.sending():
                 batch.required_header = SCHEDULE_HEADER  # No claim would bring back a task of a signal's receiver.

@@ -19,6 +19,10 @@ _TASK_OPTIONS: Final = {**TIMEOUTS, "retry": True, "retry_policy": {**RECONNECT,
 _TASK_IDS: Final = uuid.UUID("6f1f0c52-3b0e-4f6b-9a55-0d0a8c7e5b21")
 
 
+class ApplyError(Exception):
+    """The application's code has raised the argument, which would have ended a plain scheduler."""
+
+
 def route_of(app: Any, entry: Any) -> dict[str, Any]:
     """Return the keywords of `Producer.publish` that lead to the queues of an entry's task."""
     task = app.tasks.get(entry.task)
@@ -50,6 +54,9 @@ class OccurrenceTasks:
         token = send_hook.set(self._send)
         try:
             apply()
+        except Exception as error:
+            if self.error is None:
+                raise ApplyError(error) from error
         finally:
             send_hook.reset(token)
         if self.error is not None:
