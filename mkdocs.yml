@@ -79,6 +79,8 @@ nav:
           - job-figures.md
           - retries.md
           - dead-letters.md
+      - Leave again:
+          - celery-removal.md
   - Queues and messages:
       - queues.md
       - publishing.md
