@@ -207,7 +207,7 @@ async def test_kills_of_database_schedulers_and_leaders_double_and_miss_nothing(
             await asyncio.sleep(rng.random())
             for _ in range(2):
                 running.pop(rng.randrange(len(running))).kill()
-            running += [beats.start(), beats.start()]
+            running.extend([beats.start(), beats.start()])
             beats.cluster[leader := await beats.cluster.wait_leader()].kill()
             await wait_for_runs(beats, 1)
             await beats.cluster.restart(leader)

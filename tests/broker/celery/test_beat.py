@@ -256,6 +256,17 @@ async def test_another_scheduler_takes_over_from_one_whose_code_keeps_raising(cl
     assert broken.applied == 1
 
 
+async def test_code_that_raises_after_it_has_sent_holds_back_no_later_run(beats, caplog):
+    class Reporting(beat.Scheduler):
+        def apply_entry(self, entry, producer=None):
+            super().apply_entry(entry, producer)
+            raise RuntimeError("no metrics")
+
+    running = beats.start(10, kind=Reporting)
+    assert [await beats.runs_at(each, running) for each in (1, 10, 20, 30)] == [0, 1, 2, 3]
+    assert "no metrics" in caplog.text
+
+
 async def test_only_scheduler_repeats_code_that_has_raised(claiming):
     (running := claiming.start(kind=Several)).customers = None
     assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 0]

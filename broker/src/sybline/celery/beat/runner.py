@@ -194,7 +194,12 @@ class EntryRunner:
         tasks = OccurrenceTasks(
             entry.name, headers, self._clock.now_ms, is_numbered, record.has_claims and not is_numbered
         )
-        tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
+        try:
+            tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
+        except ApplyError:
+            if not tasks.count or next_ms > self._clock.now_ms() + 1000 * _HANDOVER_S:
+                raise
+            log.exception("beat: Giving up the rest of this run of %s after %d tasks", entry.name, tasks.count)
         # A scheduler without claims may have been faster, and then counts the run itself.
         self.was_first = tasks.is_enqueued or not (tasks.count and state.sent_unclaimed)
         self._scheduler.on_confirmed(entry, is_enqueued=self.was_first)
