@@ -151,7 +151,7 @@ lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproj
 	.venv-tools/bin/uv pip compile -q --resolution lowest-direct --python build/lowest/bin/python --all-extras pyproject.toml \
 	  -c <(printf '%s>=5.5\n' celery kombu) -o build/lowest.txt  # These tests use sybline://, which needs 5.5.
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python -r build/lowest.txt \
-	  $$(sed -nE 's/^((hypothesis|pytest|pika|pamqp|cronsim|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
+	  $$(sed -nE 's/^((hypothesis|pytest|pika|pamqp|cronsim|greenlet|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python --no-deps -e .
 	build/lowest/bin/python -m pytest -n $(WORKERS) -m "not integration and not kubernetes" $(LOWEST_TESTS)
 

@@ -43,8 +43,8 @@ class Beats(ExitStack):
         clock = SimpleNamespace(
             monotonic_s=lambda: self._now_s, wall_ms=lambda: START_MS + 1000 * (self._now_s + skew_s)
         )
-        self.callback((scheduler := kind(app, clock=clock)).close)
-        adapt_scheduler(scheduler, clock)
+        adapt_scheduler(scheduler := kind(app, clock=clock), clock)
+        self.callback(scheduler.close)
         return scheduler
 
     async def runs_at(self, now_s, *schedulers):

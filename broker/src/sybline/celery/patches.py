@@ -25,12 +25,12 @@ class Patch:
     attribute: str
     reason: str
     parameters: tuple[str, ...] = ()  # Those that the replacement reads by name.
-    since: tuple[int, int] = (0, 0)  # The first release of Celery that has it.
+    first_release: tuple[int, int] = (0, 0)  # The first release of Celery that has it.
     is_added: bool = False  # The class has no such attribute of its own.
 
     @property
     def is_needed(self) -> bool:
-        return bool(celery.VERSION[:2] >= self.since)
+        return bool(celery.VERSION[:2] >= self.first_release)
 
     def apply(self, target: Any, value: Any) -> None:
         """Replace the attribute on the class or an instance."""
@@ -178,7 +178,7 @@ SOFT_SHUTDOWN: Final = Patch(
     "celery.worker:WorkController",
     "wait_for_soft_shutdown",
     "It blocks the worker's loop, and its heartbeats, before any signal is sent.",
-    since=(5, 5),
+    first_release=(5, 5),
 )
 REVOKED: Final = Patch(
     "worker",
