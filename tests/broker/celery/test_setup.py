@@ -17,7 +17,7 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 
 from sybline.celery.application.installation import JobWorker
 from sybline.celery.application.requests import JobRequest, current_consumer
-from sybline.celery.links import AmqpLink
+from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
 from sybline.job_options import JobOptions
@@ -206,3 +206,18 @@ def test_members_of_two_enums_have_two_keys() -> None:
 def test_actor_option_in_a_dramatiq_message_is_an_error() -> None:
     with pytest.raises(TypeError, match="unique is an option of the actor"):
         dramatiq.actor(sync, broker=SyblineBroker()).send_with_options(args=("acme",), unique=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+async def test_worker_at_state_version_8_goes_on_without_a_history_and_without_freeing_keys(scheme, caplog) -> None:
+    def program(app: Any) -> None:
+        with app.connection() as connection:
+            link, channel = link_of(connection), connection.default_channel
+            app.amqp.default_queue(channel).declare()
+            link.set_job_defaults(channel, "celery", 3_600_000)
+            link.free_key(channel, "celery", "k")
+
+    async with serving_amqp(version=8) as amqp:
+        await asyncio.to_thread(program, new_app(url_of(amqp, scheme)))
+    assert "has no job history yet" in caplog.text

@@ -272,3 +272,11 @@ async def test_a_namespace_with_a_prefix_cannot_have_the_grant_for_celery(world:
     await world.settle()
     assert "spec.celery needs an empty prefix" in world.status(path)["conditions"][0]["message"]
     assert world.machine.credential(USER) is None
+
+
+async def test_grant_for_celery_waits_for_state_version_9(world: World) -> None:
+    world.machine._state.version = 8
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
+    path = world.user("app", celery=["shop.tasks"])
+    await world.settle()
+    assert world.reason(path) == "MembersTooOld"
