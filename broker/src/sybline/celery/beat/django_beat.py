@@ -14,13 +14,12 @@ from sybline.celery import patches
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.record import Record
 from sybline.celery.beat.scheduler import Scheduler
-from sybline.celery.beat.timetables import Interval, Solar, Starting, Timetable, timetable_of
+from sybline.celery.beat.timetables import SOLAR_MARGIN_MS, Interval, Solar, Starting, Timetable, timetable_of
 from sybline.clock import Clock
 
 _CLOCKED_HORIZON: Final = timedelta(minutes=15)  # The entries are read again every five minutes.
 _NEVER: Final = Starting(0, None, 0)
 _MINUTE_MS: Final = 60_000
-_SOLAR_MARGIN_MS: Final = 2_000  # A due time is rounded down, and Celery repeats a run that precedes its event.
 
 
 class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # the package is not checked
@@ -95,7 +94,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         try:
             self.reserve(entry)
             if hasattr(entry, "model"):
-                ran_ms += _SOLAR_MARGIN_MS if isinstance(self.times_of(entry), Solar) else 0
+                ran_ms += SOLAR_MARGIN_MS if isinstance(self.times_of(entry), Solar) else 0
                 entry.model.last_run_at = to_datetime(ran_ms).replace(tzinfo=None if _stores_naive_utc() else UTC)
             self.apply_entry(entry, producer=self.producer)
         finally:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from celery import schedules
 
+SOLAR_MARGIN_MS: Final = 2_000  # A due time is rounded down, and Celery repeats a run that precedes its event.
 _MINUTE_MS: Final = 60_000
 _HOUR_MS: Final = 60 * _MINUTE_MS
 _DAY_MS: Final = 24 * _HOUR_MS
