@@ -54,7 +54,7 @@ class OccurrenceTasks:
         token = send_hook.set(self._send)
         try:
             apply()
-        except Exception as error:
+        except Exception as error:  # That code may raise anything. A failed send takes precedence, and is raised below.
             if self.error is None:
                 raise ApplyError(error) from error
         finally:
