@@ -14,7 +14,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 9  # The newest version that this program knows.
+KNOWN: Final = 10  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
 # to this one and replays its log.
@@ -141,6 +141,8 @@ INHERITED_DENIES: Final = 9  # A deny covers the queues that Sybline creates for
 JOB_HISTORY: Final = 9  # A queue can keep a record of each finished run.
 SCHEDULE_CLAIMS: Final = 9  # A scheduler can claim an occurrence, and a schedule records skips and misses (F-26).
 MAILBOX_PATTERNS: Final = 9  # In a role, `*.NAME.pidbox` allows the queues of Celery's remote control.
+
+# --- release 0.10.0 ---
 
 
 def unsupported_version_message(version: int) -> str:
