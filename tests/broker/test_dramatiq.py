@@ -15,8 +15,8 @@ from dramatiq.middleware import AgeLimit, Pipelines, Retries
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 
-from sybline import unknown_jobs
 from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
+from sybline.jobs import unknown_jobs
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1.accounts_pb2 import ListSessionsRequest
 from tests.support.admin_cli import ask

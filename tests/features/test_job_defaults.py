@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.console.troubles import find_queue_problems
-from sybline.job_support import explain_missing_defaults
+from sybline.jobs.support import explain_missing_defaults
 from sybline.state_machine import commands as c
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import serving_amqp

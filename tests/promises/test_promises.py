@@ -8,9 +8,10 @@ import grpc
 import pytest
 from kombu import Producer, Queue
 
-from sybline import BrokerError, unknown_jobs
+from sybline import BrokerError
 from sybline.celery.transport import countdowns
 from sybline.delivery.dead_letter_keys import supply_routing_keys
+from sybline.jobs import unknown_jobs
 from sybline.queue_options import FIELDS
 from sybline.service import scans
 from sybline.state_machine import commands as c

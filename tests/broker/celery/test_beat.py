@@ -12,12 +12,12 @@ from celery import Celery, Task, beat, signals
 from celery.schedules import crontab, schedule
 from kombu import pools
 
-from sybline import schedule_headers
 from sybline.celery import setup
 from sybline.celery.application.pipeline import Pipeline
 from sybline.celery.beat import Scheduler
 from sybline.celery.beat import scheduler as scheduler_module
 from sybline.celery.beat.adapting import adapt_scheduler
+from sybline.jobs import schedule_headers
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, SetClock
 from sybline.v1.queues_pb2 import ConfigureScheduleRequest, ForgetScheduleRequest

@@ -20,8 +20,8 @@ from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
-from sybline.job_options import JobOptions
-from sybline.job_support import UnsupportedBrokerError, check_amqp_server
+from sybline.jobs.options import JobOptions
+from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import new_app, take_headers, url_of
 from tests.support.waiting import HANG_S, wall_clock_s

@@ -9,10 +9,10 @@ import celery
 import pytest
 from celery.worker.consumer import Consumer
 
-from sybline import unknown_jobs
 from sybline.celery import patches, setup
 from sybline.celery.application.installation import JobWorker
 from sybline.celery.transport.worker import check_versions
+from sybline.jobs import unknown_jobs
 from tests.support.cluster import ROOT
 
 

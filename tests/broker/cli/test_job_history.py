@@ -13,11 +13,11 @@ from sybline.delivery import job_recorder
 from sybline.delivery.job_recorder import JobRecorder
 from sybline.delivery.job_records import RetryRecord, RunRecord
 from sybline.errors import NoLeader
-from sybline.job_support import job_defaults_arguments, read_history_ms
+from sybline.jobs.support import job_defaults_arguments, read_history_ms
+from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.service import history_merging, job_history
 from sybline.state_machine.streams import history as stream_history
-from sybline.unknown_jobs import WAITED_HEADER
 from tests.support.amqp import serving_amqp
 from tests.support.cluster import ADMIN
 from tests.support.python_client import connect

@@ -18,9 +18,12 @@ if IS_CONVERTED:
 
     sybline.celery.setup(app)
 if os.environ["CONVERTED"] == "current":
-    import sybline.unknown_jobs
+    try:
+        from sybline.jobs import unknown_jobs
+    except ImportError:  # Releases up to 0.9.0 have it here.
+        from sybline import unknown_jobs
 
-    sybline.unknown_jobs.WAIT_MS = 1000
+    unknown_jobs.WAIT_MS = 1000
 app.conf.update(
     include=["celery_app"],
     result_extended=True,

@@ -16,9 +16,12 @@ if IS_CONVERTED:
 else:
     from dramatiq.brokers.rabbitmq import RabbitmqBroker as Broker
 if os.environ["CONVERTED"] == "current":
-    import sybline.unknown_jobs
+    try:
+        from sybline.jobs import unknown_jobs
+    except ImportError:  # Releases up to 0.9.0 have it here.
+        from sybline import unknown_jobs
 
-    sybline.unknown_jobs.WAIT_MS = 1000
+    unknown_jobs.WAIT_MS = 1000
 
 _enqueued = {}
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import SYBLINE, ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT

@@ -30,7 +30,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
 from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
-from sybline.schedule_headers import CLAIM_DENIED, ScheduleState
+from sybline.jobs.schedule_headers import CLAIM_DENIED, ScheduleState
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueRun
 from sybline.state_machine.metadata.header_values import has_cc_keys

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from datetime import timedelta
 
     from sybline.celery.batch_report import BatchReport, BatchTask
-    from sybline.job_support import UnsupportedBrokerError
+    from sybline.jobs.support import UnsupportedBrokerError
 
 __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
 
@@ -21,7 +21,7 @@ __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup
 _MODULES: Final = {
     "BatchReport": "sybline.celery.batch_report",
     "BatchTask": "sybline.celery.batch_report",
-    "UnsupportedBrokerError": "sybline.job_support",
+    "UnsupportedBrokerError": "sybline.jobs.support",
 }
 
 
@@ -45,7 +45,7 @@ def setup(app: Any, *, history: "str | timedelta | int | None" = None) -> None:
         ValueError: `history` is no such duration.
     """
     from sybline.celery.application.installation import set_up
-    from sybline.job_support import read_history_ms
+    from sybline.jobs.support import read_history_ms
 
     history_ms = read_history_ms(history)
     set_up(app)

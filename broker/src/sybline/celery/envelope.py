@@ -7,7 +7,7 @@ from typing import Any, Final
 from kombu.exceptions import ContentDisallowed, SerializationError
 from kombu.utils.json import loads
 
-from sybline.job_options import holds_key
+from sybline.jobs.options import holds_key
 
 ETA_HEADER: Final = "x-sybline-eta"  # In place of `eta`, for a task that waits in the broker and never in a worker.
 # An expired task stays in its queue for Celery's default `result_expires`, so that a worker can mark it as revoked.

@@ -7,7 +7,7 @@ from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
-from sybline.job_support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
+from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
 

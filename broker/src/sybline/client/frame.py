@@ -12,7 +12,7 @@ from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
 from sybline.client.order import IsOver
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 

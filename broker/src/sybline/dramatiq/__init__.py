@@ -2,6 +2,6 @@
 
 from sybline.dramatiq.broker import SyblineBroker
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.job_support import UnsupportedBrokerError
+from sybline.jobs.support import UnsupportedBrokerError
 
 __all__ = ["JobMiddleware", "SyblineBroker", "UnsupportedBrokerError"]

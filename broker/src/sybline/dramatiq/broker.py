@@ -25,8 +25,8 @@ from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.job_options import JobOptions, holds_key, without_key
-from sybline.job_support import (
+from sybline.jobs.options import JobOptions, holds_key, without_key
+from sybline.jobs.support import (
     UnsupportedBrokerError,
     check_amqp_server,
     explain_missing_defaults,

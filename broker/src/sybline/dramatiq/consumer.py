@@ -10,10 +10,10 @@ from dramatiq import Consumer
 from dramatiq.errors import ActorNotFound, ConnectionClosed
 from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
-from sybline import unknown_jobs
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.dramatiq.middleware import is_worker_consumer
+from sybline.jobs import unknown_jobs
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)

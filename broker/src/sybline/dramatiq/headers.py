@@ -11,7 +11,7 @@ from sybline.amqp_codec.properties import (
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
 )
-from sybline.job_options import KEY_HEADERS, OPTION_NAMES, JobOptions, is_next_run, read_tenant, to_delay_ms
+from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, JobOptions, is_next_run, read_tenant, to_delay_ms
 
 # A message with one of these options continues a job, or other messages wait for it.
 _PART_OF_JOB: Final = ("retries", "pipe_target", "group_completion_uuid", "on_success")

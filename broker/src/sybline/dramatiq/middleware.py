@@ -8,7 +8,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import MiddlewareError
 
 from sybline.dramatiq.headers import build_headers, running_message
-from sybline.job_options import OPTION_NAMES, JobOptions
+from sybline.jobs.options import OPTION_NAMES, JobOptions
 
 is_worker_consumer: ContextVar[bool] = ContextVar("is_worker_consumer", default=False)
 

@@ -22,12 +22,12 @@ from sybline.errors import (
     PublishBlocked,
     SyblineError,
 )
-from sybline.membership.configuration import ChangeReason, ChangeRejected
-from sybline.schedule_headers import (
+from sybline.jobs.schedule_headers import (
     CLUSTER_TIME_TEXT,
     LAST_RUN_TEXT,
     ScheduleState,
 )
+from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.permissions.subject import SOURCE
 from sybline.state_machine.replies import AckFailure, Reason, Rejected

@@ -6,9 +6,9 @@ from datetime import datetime
 from typing import Final
 
 from sybline.delivery.job_records import Copy, RetryRecord
+from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.service.jobs import MessageContent, may_have_name
 from sybline.state_machine.commands import Enqueue, EnqueueFrame
-from sybline.unknown_jobs import WAITED_HEADER
 
 # Celery gives each task the header `retries`, which is 0 in AMQP's form or in JSON. taskiq's label is `_retries`.
 _RETRY: Final = re.compile(rb'retries(?!I\0\0\0\0|": ?0)')

@@ -4,12 +4,12 @@ import re
 from shlex import quote
 from typing import Final, TypeAlias
 
+from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.service.jobs import FRAMEWORKS, MessageContent
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY, RETAINED, SCHEDULED
-from sybline.unknown_jobs import WAITED_HEADER
 
 WAITING, RUNNING, RETRYING, FAILED = "waiting", "running", "retrying", "failed"
 # The states that the message of a job can have, by the state of the job.

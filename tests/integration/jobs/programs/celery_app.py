@@ -10,7 +10,7 @@ from celery.exceptions import Ignore
 from job_notes import note
 
 import sybline.celery
-from sybline import unknown_jobs
+from sybline.jobs import unknown_jobs
 
 app = Celery("shop", broker=os.environ["BROKER_URL"], backend=f"file://{Path.cwd()}/results")
 sybline.celery.setup(app)

@@ -12,8 +12,8 @@ from kombu import Queue
 from kombu.common import Broadcast
 
 import sybline.celery
-from sybline import unknown_jobs
 from sybline.celery.application import unknown_tasks
+from sybline.jobs import unknown_jobs
 
 app = Celery("shop", broker=os.environ["BROKER_URL"], backend=f"file://{Path.cwd()}/results")
 sybline.celery.setup(app)

@@ -17,7 +17,7 @@ from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
-from sybline.job_support import explain_missing_defaults
+from sybline.jobs.support import explain_missing_defaults
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.links import link_of
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 
 @dataclass(eq=False)

@@ -25,7 +25,7 @@ from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.send_hook import send_hook
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
 _outgoing: ContextVar[OutgoingTask | None] = ContextVar("outgoing", default=None)

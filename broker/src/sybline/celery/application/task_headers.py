@@ -24,9 +24,9 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.celery.application.task_options import find_options
 from sybline.celery.envelope import ETA_HEADER
-from sybline.job_options import KEY_HEADERS, OPTION_NAMES, holds_key, is_next_run, to_delay_ms, without_key
-from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
-from sybline.unknown_jobs import WAITED_HEADER
+from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, holds_key, is_next_run, to_delay_ms, without_key
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
+from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
 
 _ERROR_HEADER: Final = "x-exception-message"

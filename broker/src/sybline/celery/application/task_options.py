@@ -6,7 +6,7 @@ from difflib import get_close_matches
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from sybline.job_options import OPTION_NAMES, JobOptions
+from sybline.jobs.options import OPTION_NAMES, JobOptions
 
 _MISSPELLING_RATIO: Final = 0.9  # `uniqe` is a misspelling, and another library's `unique_on` is not.
 _by_task: WeakKeyDictionary[Any, JobOptions] = WeakKeyDictionary()

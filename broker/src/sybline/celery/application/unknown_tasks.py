@@ -10,12 +10,12 @@ import amqp
 from kombu import Producer
 from kombu.exceptions import KombuError
 
-from sybline import unknown_jobs
 from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import AmqpLink, BrokerLink
-from sybline.unknown_jobs import HOLD_S
+from sybline.jobs import unknown_jobs
+from sybline.jobs.unknown_jobs import HOLD_S
 
 _PAUSE_S: Final = 30.0  # After a failed copy, none is tried for this long, because the worker's loop waits for each.
 _PROPERTIES: Final = ("correlation_id", "reply_to", "priority", "delivery_mode", "message_id", "timestamp", "type")

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Any
 
 from sybline import limits
-from sybline import schedule_headers as names
 from sybline.celery.beat.sending import TIMEOUTS
 from sybline.celery.links import link_of
-from sybline.schedule_headers import ScheduleState
+from sybline.jobs import schedule_headers as names
+from sybline.jobs.schedule_headers import ScheduleState
 from sybline.util.names import shorten_name
 
 log = logging.getLogger(__name__)

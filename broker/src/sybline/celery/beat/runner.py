@@ -9,12 +9,12 @@ from celery import schedules
 from celery.utils.time import maybe_make_aware
 
 from sybline import limits
-from sybline import schedule_headers as names
 from sybline.celery import patches
 from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.record import DeniedError, Record
 from sybline.celery.beat.sending import ApplyError, OccurrenceTasks, route_of
 from sybline.celery.beat.timetables import Timetable
+from sybline.jobs import schedule_headers as names
 
 RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
 _DEADLINE_SETTING: Final = "beat_cron_starting_deadline"  # Celery's limit for late runs, in seconds.

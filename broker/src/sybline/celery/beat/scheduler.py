@@ -22,7 +22,7 @@ from sybline.celery.beat.timetables import Timetable, timetable_of
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension
 from sybline.clock import Clock, SystemClock
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 _SLEEP_S_MAX: Final = 5.0
 _BATCH_ENTRIES_MIN: Final = 100  # Fewer are sent within about a second anyway.

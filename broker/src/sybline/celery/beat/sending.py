@@ -8,8 +8,8 @@ from typing import Any, Final
 from kombu.common import Broadcast
 from kombu.exceptions import EncodeError
 
-from sybline import schedule_headers as names
 from sybline.celery.send_hook import send_hook
+from sybline.jobs import schedule_headers as names
 
 TIMEOUT_S: Final = 5.0
 RECONNECT: Final = {"interval_start": 0.2, "interval_step": 0.2, "interval_max": 1}

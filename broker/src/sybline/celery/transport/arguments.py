@@ -12,13 +12,13 @@ from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQU
 from sybline.celery.envelope import has_expiry_grace
 from sybline.celery.transport.notices import log_once
 from sybline.client.publish_options import PublishKeywords
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.queue_options.advice import unit_warnings
 from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
     normalize_deduplication,
     read_flow_keys,
 )
-from sybline.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 
 # By argument: the option, and its range. RabbitMQ's ranges are wider, so a value is clamped and not rejected.
 _OPTIONS: Final = {

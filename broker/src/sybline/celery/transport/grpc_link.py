@@ -6,7 +6,7 @@ from typing import Any, Final
 from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
 from sybline.client.declarations import JOBS_SINCE
-from sybline.job_support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
+from sybline.jobs.support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
 from sybline.v1 import admin_pb2, queues_pb2
 
 _FREES_KEYS_SINCE: Final = 9  # A state version.

@@ -23,7 +23,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.publish_options import PublishKeywords
-from sybline.schedule_headers import SCHEDULE_HEADER
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
 # Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.

@@ -25,7 +25,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.auth.claims import token_account_name
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.schedule_headers import (
+from sybline.jobs.schedule_headers import (
     SCHEDULE_HEADERS,
 )
 from sybline.service.amqp_model.actor import Actor

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.schedule_headers import (
+from sybline.jobs.schedule_headers import (
     CATCH_UP_HEADER,
     CLAIM_HEADER,
     CLOCK_HEADER,

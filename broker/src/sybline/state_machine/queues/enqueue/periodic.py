@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.schedule_headers import ScheduleState
+from sybline.jobs.schedule_headers import ScheduleState
 from sybline.state_machine import versions
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.header_values import digest_of_key

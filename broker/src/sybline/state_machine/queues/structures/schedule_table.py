@@ -7,7 +7,7 @@ from msgspec import Struct, msgpack
 from msgspec.structs import astuple, replace
 
 from sybline import limits
-from sybline.schedule_headers import ScheduleState
+from sybline.jobs.schedule_headers import ScheduleState
 from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.metadata.occurrences import Occurrence
 

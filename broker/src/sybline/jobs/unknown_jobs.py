@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, DELIVERY_COUNT_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RETRY_HEADER
-from sybline.schedule_headers import SCHEDULE_HEADERS
+from sybline.jobs.schedule_headers import SCHEDULE_HEADERS
 
 WAITED_HEADER: Final = "x-sybline-unknown-ms"  # The sum of the delays so far, which depends on no worker's clock.
 WAIT_MS: Final = 15 * 60_000
