@@ -3,7 +3,7 @@
 from sybline.state_machine import commands as c
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.replies import Rejected
-from tests.broker.state_machine.releases.script import before
+from tests.broker.state_machine.releases.script import before, upgrading_to
 from tests.support.schedules import occurrence
 
 
@@ -74,6 +74,19 @@ def full_queue_keeps_a_dead_letter_from_its_other_targets(log):
     log.publish("q", 2)
     log.reject_all("q")
     assert len(log.ids("healthy")) == 1
+
+
+@upgrading_to("SPLIT_ROUTES")
+def upgrade_passes_a_parked_dead_letter_to_its_targets_with_room(log):
+    log.queue("full", "failed", size=1)
+    log.queue("healthy", "failed")
+    log.queue("q", dead_letter_routing_key="failed")
+    log.publish("q", 2)
+    log.reject_all("q")
+    log.tick()
+    log.do(c.RaiseVersion(9))
+    log.tick()
+    assert len(log.ids("healthy")) == 2
 
 
 @before("RECOGNIZED_RETRIES")
