@@ -1,37 +1,99 @@
-"""Finds out whether a decorated function gets its positional arguments where its signature says."""
+"""Finds out whether a decorated function gets its positional arguments where its signature says.
+
+A sender cannot call the function to see. So a wrapper must come from a known package, or its source must show it.
+"""
 
 import ast
 import inspect
 import textwrap
+from collections.abc import Mapping, Sequence
+from types import FunctionType
 from typing import Any, Final
 
-_FRAMEWORKS: Final = ("celery", "dramatiq")  # Their wrappers keep the positions.
+# Their wrappers keep the positions, through code that is compiled or too indirect to read.
+_KNOWN_PACKAGES: Final = frozenset(
+    (
+        *("asgiref", "asyncio", "concurrent", "contextlib", "functools", "celery", "dramatiq"),
+        *("ddtrace", "elasticapm", "newrelic", "opentelemetry", "prometheus_client", "sentry_sdk"),
+        *("backoff", "beartype", "cachetools", "pybreaker", "pydantic", "retry", "stamina", "tenacity"),
+    )
+)
+_DEPTH_MAX: Final = 4  # Of functions that hand the decorated one to each other.
+_UNREADABLE: Final = (AttributeError, OSError, SyntaxError, TypeError, ValueError)
 
 
 def may_shift_arguments(function: Any) -> bool:
-    """Return whether a decorator may add or remove positional arguments. If its source is unclear, it may."""
+    """Return whether a decorator may add, remove or reorder positional arguments. If that is unclear, it may."""
     wrappers: list[Any] = []
     inspect.unwrap(function, stop=wrappers.append)
-    return not all(map(_passes_arguments_on, wrappers))
+    return not all(map(_keeps_positions, wrappers))
 
 
-def _passes_arguments_on(wrapper: Any) -> bool:
-    """Return whether a wrapper only calls its function with its own positional parameters, in their order."""
-    if getattr(wrapper, "__globals__", {}).get("__name__", "").partition(".")[0] in _FRAMEWORKS:
+def _keeps_positions(wrapper: Any) -> bool:
+    target = wrapper.__wrapped__
+    if (handler := getattr(wrapper, "_self_wrapper", None)) is not None:  # wrapt: (wrapped, instance, args, kwargs)
+        return _passes_on(handler, target, (target, None), is_packed=True)
+    if _package_of(wrapper) == "decorator":  # That package calls `caller(function, *extras, *args)`.
+        closure = inspect.getclosurevars(wrapper).nonlocals
+        return _passes_on(closure.get("caller"), target, (target, *closure.get("extras", ())))
+    if inspect.isfunction(wrapper) and "_call_" in wrapper.__code__.co_names:  # Its version 4, as in Prometheus.
+        return _passes_on(wrapper.__globals__.get("_call_"), target, (target,))
+    return _passes_on(wrapper, target, ())
+
+
+def _package_of(function: Any) -> str:
+    """`functools.wraps` overwrites the `__module__` of a function or an instance."""
+    owner = function if isinstance(function, type) else type(function)
+    module: str = getattr(function, "__globals__", {}).get("__name__", owner.__module__)
+    return module.partition(".")[0]
+
+
+def _passes_on(function: Any, target: Any, leading: Sequence[Any], *, is_packed: bool = False, depth: int = 0) -> bool:
+    """Return whether `function(*leading, *args)` calls `target(*args)`. With `is_packed`, it gets `args` as a tuple."""
+    if _package_of(function) in _KNOWN_PACKAGES:
         return True
     try:
-        source: Any = ast.parse(textwrap.dedent(inspect.getsource(wrapper.__code__))).body[0]
-        own = [each.arg for each in (*source.args.posonlyargs, *source.args.args)]
-        closure = inspect.getclosurevars(wrapper).nonlocals
-    except (AttributeError, OSError, SyntaxError, TypeError, ValueError):
+        function = function if inspect.isroutine(function) else function.__call__
+        if inspect.ismethod(function):
+            function, leading = function.__func__, (function.__self__, *leading)
+        source: Any = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
+        names = [each.arg for each in (*source.args.posonlyargs, *source.args.args)]
+        scope = {**function.__globals__, **inspect.getclosurevars(function).nonlocals}
+    except _UNREADABLE:
         return False
-    rest = source.args.vararg and source.args.vararg.arg
+    own, rest = names[len(leading) :], source.args.vararg and source.args.vararg.arg
+    if is_packed:
+        own, rest = [], next(iter(own), None)
     nodes = list(ast.walk(source))
-    if any(isinstance(each, ast.Name) and each.id == rest and isinstance(each.ctx, ast.Store) for each in nodes):
+    assigned = {each.id for each in nodes if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store)}
+    if rest in assigned or depth > _DEPTH_MAX:
         return False
-    calls = {
-        tuple(map(ast.unparse, each.args))
-        for each in nodes
-        if isinstance(each, ast.Call) and closure.get(ast.unparse(each.func)) is wrapper.__wrapped__
-    }
-    return calls == {(*own, f"*{rest}") if rest else tuple(own)}
+    scope |= dict(zip(names, leading, strict=False)) | dict.fromkeys(assigned)
+    calls = [each for each in nodes if isinstance(each, ast.Call)]
+    return _are_plain_calls(calls, scope, target, [*own, f"*{rest}"] if rest else own, depth)
+
+
+def _are_plain_calls(calls: list[ast.Call], scope: Mapping[str, Any], target: Any, own: list[str], depth: int) -> bool:
+    """Return whether the target gets just the arguments `own`, directly or as in `run(target, *own)`."""
+    if direct := [each for each in calls if _resolve(each.func, scope) is target]:
+        return all(list(map(ast.unparse, each.args)) == own for each in direct)
+    handed = [each for each in calls if each.args and _resolve(each.args[0], scope) is target]
+    return bool(handed) and all(
+        list(map(ast.unparse, each.args[1:])) == own
+        and _passes_on(_resolve(each.func, scope), target, (target,), depth=depth + 1)
+        for each in handed
+    )
+
+
+def _resolve(node: ast.expr, scope: Mapping[str, Any]) -> Any:
+    """Return the value of a dotted name, or None. This runs no property, and wakes no lazy object."""
+    if isinstance(node, ast.Name):
+        return scope.get(node.id)
+    if isinstance(node, ast.Attribute):
+        owner = _resolve(node.value, scope)
+        value = inspect.getattr_static(owner, node.attr, None)
+        is_method = type(value) is FunctionType and inspect.getattr_static(type(owner), node.attr, None) is value
+        return value.__get__(owner) if is_method else value
+    if isinstance(node, ast.Call) and len(node.args) == 1 and ast.unparse(node.func).endswith("async_to_sync"):
+        return _resolve(node.args[0], scope)
+    return None
