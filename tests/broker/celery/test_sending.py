@@ -16,7 +16,6 @@ from kombu import Exchange, Queue
 
 from sybline.celery.application.eta_events import report_etas
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.envelope import has_expiry_grace
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, take_headers, url_of
 
@@ -155,10 +154,31 @@ def test_eager_mode_rejects_what_production_rejects(is_eager, wrap, options, acc
         wrap(task.si(account).set(**call)).delay()
 
 
+def test_eager_mode_accepts_what_production_accepts() -> None:
+    class Order:
+        def __json__(self):
+            return {"id": 7}
+
+    app = new_app(task_always_eager=True, result_backend="cache+memory://")
+    task, anything = app.task(sync, shared=False, unique=True), object()
+
+    @app.task(shared=False)
+    def outer():
+        return task.s(anything).apply().result is anything
+
+    assert task.s(anything).apply().get() is anything
+    assert group([task.s(anything)]).apply().get() == [anything]
+    assert group([outer.s()]).delay().get() == [True]
+    assert (outer.s() | task.si(Order())).delay().successful()
+
+
 def test_attributes_that_resemble_options_are_only_warned_of(app, caplog) -> None:
     app.task(sync, shared=False, uniqe=True, _tenant=1, tenant=property(lambda _: "acme")).delay(1)
     assert TENANT not in take_headers(app)
-    assert ["did you mean unique" in each for each in caplog.messages] == [True, False]
+    assert ["did you mean unique" in each.message for each in caplog.records if each.name.startswith("sybline")] == [
+        True,
+        False,
+    ]
 
 
 def test_mock_of_send_task_sees_the_callers_arguments(app) -> None:
@@ -223,15 +243,23 @@ def test_event_of_a_received_task_has_the_eta_that_the_broker_has_waited_for(app
     assert publish.call_args.args[0]["eta"] == "2027-01-01T00:00:00+00:00"
 
 
-def test_expired_part_of_a_chord_stays_for_a_worker_and_no_expired_task_keeps_a_key(app) -> None:
-    app.conf.result_backend = "cache+memory://"
-    task = app.task(sync, shared=False, unique=True, expires=60)
-    task.delay(1)
-    chord([task.s(2), task.s(3)], task.s()).delay()
-    task.apply_async([4], group_id="group", retries=1)
-    sent = take_all(app)
-    assert [has_expiry_grace(each) for each in sent] == [False, True, True, False]
-    assert [KEY in each for each in sent] == [True, False, False, True]
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+@pytest.mark.parametrize(("version", "dropped", "kept"), [(9, [True, False], 3), (10, [True, True], 4)])
+async def test_expired_task_frees_its_key_and_stays_for_a_worker_if_the_cluster_can(scheme, version, dropped, kept):
+    def send(*, with_chord: bool) -> list[bool]:
+        with connected_app(url_of(amqp, scheme), result_backend="cache+memory://") as app:
+            task = app.task(sync, shared=False, unique=True, expires=60)
+            if with_chord:
+                task.delay(1)
+                chord([task.s(2)], task.s()).delay()
+            return [task.delay(each).is_duplicate for each in (1, 2)]
+
+    async with serving_amqp(version=version) as amqp:
+        assert await asyncio.to_thread(send, with_chord=True) == dropped
+        amqp.api.log.advance(61)
+        assert await asyncio.to_thread(send, with_chord=False) == [False, False]
+        assert amqp.api.log.machine.queue("celery").ready == kept
 
 
 def test_resent_task_that_is_its_own_duplicate_keeps_its_failure(app) -> None:

@@ -6,7 +6,7 @@ from typing import Any, Final
 from sybline import limits
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import JOB_HISTORY_CAPABILITY, JOBS_CAPABILITY
+from sybline.amqp_codec.extensions import JOB_HISTORY_CAPABILITY, JOBS_CAPABILITY, KEY_EXPIRY_CAPABILITY
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
 from sybline.amqp_codec.properties import ORIGIN_HEADER
@@ -18,7 +18,7 @@ from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
-from sybline.state_machine.versions import JOB_DEFAULTS, JOB_HISTORY, MOVED_MESSAGES
+from sybline.state_machine.versions import JOB_DEFAULTS, JOB_HISTORY, KEY_EXPIRY, MOVED_MESSAGES
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _CAPABILITIES: Final = (
@@ -47,6 +47,7 @@ def build_connection_start(context: AmqpContext, *, has_certificate: bool) -> me
         "cluster_name": context.api_context.cluster_id,
         "capabilities": dict.fromkeys(_CAPABILITIES, True)
         | {ORIGIN_HEADER: context.machine().version >= MOVED_MESSAGES}
+        | {KEY_EXPIRY_CAPABILITY: context.machine().version >= KEY_EXPIRY}
         | {JOB_HISTORY_CAPABILITY: context.machine().version >= JOB_HISTORY}
         | {JOBS_CAPABILITY: context.machine().version >= JOB_DEFAULTS},
     }

@@ -13,6 +13,7 @@ FREE_KEY_ARGUMENT: Final = "x-sybline-free-key"  # Of a passive queue.declare: t
 REDRIVEN_HEADER: Final = "x-sybline-redriven"  # Of a delivery that has come back from the dead letters.
 JOB_HISTORY_CAPABILITY: Final = "sybline.job-history"  # The cluster also has the next argument.
 JOB_HISTORY_ARGUMENT: Final = "x-sybline-job-history"  # With the job defaults: their `job_history_ms`.
+KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The cluster reads the header `x-unique-expires`.
 # Of a passive queue.declare, whose count then includes delayed messages. A member of 0.8.0 ignores it.
 COUNT_DELAYED_ARGUMENT: Final = "x-sybline-count-delayed"
 

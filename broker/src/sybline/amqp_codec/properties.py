@@ -15,7 +15,14 @@ UNIQUE_UNTIL_HEADER: Final = "x-unique-until"
 UNIQUE_FOR_HEADER: Final = "x-unique-for"
 UNIQUE_RETRY_HEADER: Final = "x-unique-retry"
 UNIQUE_REPLACE_HEADER: Final = "x-unique-replace"
-UNIQUE_RULE_HEADERS: Final = (UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER, UNIQUE_RETRY_HEADER, UNIQUE_REPLACE_HEADER)
+UNIQUE_EXPIRES_HEADER: Final = "x-unique-expires"
+UNIQUE_RULE_HEADERS: Final = (
+    UNIQUE_UNTIL_HEADER,
+    UNIQUE_FOR_HEADER,
+    UNIQUE_EXPIRES_HEADER,
+    UNIQUE_RETRY_HEADER,
+    UNIQUE_REPLACE_HEADER,
+)
 # Of a moved message: its exchange, its routing key, and whether it had a header table. A capability has the same name.
 ORIGIN_HEADER: Final = "x-sybline-origin"
 # In the order of their flags: the size of a number, or the negative size of the length before a string or a table.

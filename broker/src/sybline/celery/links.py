@@ -33,6 +33,9 @@ class BrokerLink(Protocol):
     def is_redriven(self, message: Any) -> bool:
         """Return whether a message has come back from the dead letters."""
 
+    def expires_keys(self, channel: Any) -> bool:
+        """Return whether the cluster reads the header `x-unique-expires`."""
+
     def free_key(self, channel: Any, queue: str, key: str) -> None:
         """Free the unique key of a running task, and wait for the commit. Before state version 9, do nothing."""
 
@@ -80,6 +83,10 @@ class AmqpLink:
 
     def is_redriven(self, message: Any) -> bool:
         return bool(message.headers.get(extensions.REDRIVEN_HEADER))
+
+    def expires_keys(self, channel: Any) -> bool:
+        self.check_broker(channel)
+        return bool(channel.connection.server_properties["capabilities"].get(extensions.KEY_EXPIRY_CAPABILITY))
 
     def free_key(self, channel: Any, queue: str, key: str) -> None:
         channel.queue_declare(queue, passive=True, arguments={extensions.FREE_KEY_ARGUMENT: key})

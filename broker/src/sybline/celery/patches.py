@@ -126,6 +126,13 @@ EAGER_SIGNATURE: Final = Patch(
     "apply",
     "In eager mode, the parts of a group, chain or chord skip `apply_async` too.",
 )
+EAGER_CHAIN: Final = Patch(
+    "sender",
+    "celery.canvas:_chain",
+    "apply_async",
+    "In eager mode it calls `apply`, which must check nothing when the application calls that itself.",
+)
+EAGER_CHORD: Final = Patch("sender", "celery:chord", "apply_async", EAGER_CHAIN.reason)
 IS_DUPLICATE: Final = Patch(
     "sender",
     "celery.result:ResultBase",

@@ -12,18 +12,28 @@ from typing import Any, Final
 
 from dramatiq import MessageProxy
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
-from dramatiq.common import current_millis, q_name
+from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
-from dramatiq.middleware import AgeLimit
 from dramatiq.results import Results
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
 
-from sybline import limits
 from sybline.amqp_codec import extensions
-from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.amqp_codec.properties import (
+    DELAY_HEADER,
+    GROUP_HEADER,
+    UNIQUE_EXPIRES_HEADER,
+    UNIQUE_KEY_HEADER,
+    UNIQUE_UNTIL_HEADER,
+)
 from sybline.dramatiq.consumer import ActorConsumer
-from sybline.dramatiq.headers import build_headers, continues_running_job, delivered_headers, running_message
+from sybline.dramatiq.headers import (
+    build_headers,
+    continues_running_job,
+    delivered_headers,
+    remaining_age_ms,
+    running_message,
+)
 from sybline.dramatiq.middleware import JobMiddleware
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.support import (
@@ -40,6 +50,7 @@ class _Publish:
     headers: dict[str, Any]
     delay_ms: int | None
     ttl_ms: int | None
+    key_expires_ms: int | None  # Replaces the TTL if the cluster can, so that a worker still stores a result.
     is_duplicate: bool = False
 
 
@@ -80,11 +91,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         channel = super().channel
         if "basic_publish" not in vars(channel):  # dramatiq has no hook for headers.
             try:
-                check_amqp_server(channel.connection._impl.server_properties)
+                check_amqp_server(server := channel.connection._impl.server_properties)
             except UnsupportedBrokerError:
                 del self.connection  # Only a new one learns that the upgrade has ended.
                 raise
-            channel.basic_publish = partial(_publish_with_headers, channel.basic_publish)
+            channel.basic_publish = partial(_publish_with_headers, channel.basic_publish, server["capabilities"])
         return channel
 
     @channel.deleter
@@ -104,7 +115,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     def _enqueue(self, message: Any, delay: int | None) -> Any:
         headers = build_headers(message, own := self._job_options.get(message.actor_name), delay)
         is_debounced = own is not None and own.debounce_s
-        ttl_ms = self._ttl_ms(message, delay) if holds_key(headers) and not is_debounced else None
+        ttl_ms = remaining_age_ms(self, message, delay) if holds_key(headers) and not is_debounced else None
         if ttl_ms == 0:  # It will be too old to run once it is due.
             headers, ttl_ms = without_key(headers), None
         if UNIQUE_KEY_HEADER in headers and self.confirm_delivery:
@@ -114,21 +125,15 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         if not self.send_exceptions and "traceback" in message.options:
             message = message.copy()
             del message.options["traceback"]
-        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay, ttl_ms))
+        key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
+        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay, ttl_ms, key_ms))
         try:
             return super().enqueue(message)  # With the delay, it would use its delay queue.
         finally:
             _publish.reset(token)
 
-    def _ttl_ms(self, message: Any, delay_ms: int | None) -> int | None:
-        """Return what is left of `max_age` after the delay. `AgeLimit` would skip the message after that time."""
-        if (limit := next((each for each in self.middleware if isinstance(each, AgeLimit)), None)) is None:
-            return None
-        options = getattr(self.actors.get(message.actor_name), "options", {})
-        if not (max_age := message.options.get("max_age") or options.get("max_age", limit.max_age)):
-            return None
-        left_ms = message.message_timestamp + max_age - current_millis() - (delay_ms or 0)
-        return int(max(0, left_ms)) if left_ms <= limits.TTL_MS_MAX else None
+    def _stores_result(self, message: Any) -> bool:
+        return any(isinstance(each, Results) and each._lookup_options(self, message)[0] for each in self.middleware)
 
     def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
         if signal == "enqueue" and (publish := _publish.get()) is not None:
@@ -158,7 +163,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         headers = delivered_headers(message)
         if headers.get(UNIQUE_UNTIL_HEADER) != "ack" or (key := headers.get(UNIQUE_KEY_HEADER)) is None:
             return
-        if not any(isinstance(each, Results) and each._lookup_options(self, message)[0] for each in self.middleware):
+        if not self._stores_result(message):
             return
         for is_last in (False, True):  # The broker may have closed this thread's idle connection.
             try:
@@ -205,10 +210,14 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             del self.connection  # Nothing in this thread would send its heartbeats.
 
 
-def _publish_with_headers(basic_publish: Callable[..., None], *values: Any, **options: Any) -> None:
+def _publish_with_headers(
+    basic_publish: Callable[..., None], capabilities: dict[str, bool], *values: Any, **options: Any
+) -> None:
     if (publish := _publish.get()) is not None and publish.headers:
         options["properties"].headers = publish.headers
-        if publish.ttl_ms is not None:
+        if publish.key_expires_ms is not None and capabilities.get(extensions.KEY_EXPIRY_CAPABILITY):
+            options["properties"].headers = publish.headers | {UNIQUE_EXPIRES_HEADER: publish.key_expires_ms}
+        elif publish.ttl_ms is not None:
             options["properties"].expiration = str(publish.ttl_ms)
     try:
         basic_publish(*values, **options)

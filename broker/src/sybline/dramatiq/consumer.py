@@ -11,9 +11,11 @@ from dramatiq.errors import ActorNotFound, ConnectionClosed
 from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
 from sybline.amqp_codec import extensions
-from sybline.amqp_codec.properties import DELAY_HEADER
+from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_EXPIRES_HEADER
+from sybline.dramatiq.headers import remaining_age_ms
 from sybline.dramatiq.middleware import is_worker_consumer
 from sybline.jobs import unknown_jobs
+from sybline.jobs.options import without_key
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)
@@ -40,6 +42,8 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         if (message := next(self._inner)) is None:
             return None
         message.sybline_headers = self._delivery[1].headers or {}
+        if UNIQUE_EXPIRES_HEADER in message.sybline_headers and remaining_age_ms(self.broker, message) == 0:
+            message.sybline_headers = without_key(message.sybline_headers)  # A later call may have it by now.
         # A program that only moves messages need not know their actors, and neither does a delay queue's consumer.
         if is_worker_consumer.get() and message.options.get("eta") is None:
             try:

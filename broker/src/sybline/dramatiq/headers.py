@@ -4,6 +4,10 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final
 
+from dramatiq.common import current_millis
+from dramatiq.middleware import AgeLimit
+
+from sybline import limits
 from sybline.amqp_codec.properties import (
     DELAY_HEADER,
     GROUP_HEADER,
@@ -43,6 +47,17 @@ def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) ->
     elif delay_ms is None and own is not None and UNIQUE_REPLACE_HEADER in headers:
         headers[DELAY_HEADER] = to_delay_ms(message.actor_name, own.debounce_s)
     return headers
+
+
+def remaining_age_ms(broker: Any, message: Any, delay_ms: int | None = None) -> int | None:
+    """Return what is left of `max_age` after the delay. `AgeLimit` would skip the message after that time."""
+    if (limit := next((each for each in broker.middleware if isinstance(each, AgeLimit)), None)) is None:
+        return None
+    options = getattr(broker.actors.get(message.actor_name), "options", {})
+    if not (max_age := message.options.get("max_age") or options.get("max_age", limit.max_age)):
+        return None
+    left_ms = message.message_timestamp + max_age - current_millis() - (delay_ms or 0)
+    return int(max(0, left_ms)) if left_ms <= limits.TTL_MS_MAX else None
 
 
 def delivered_headers(message: Any) -> dict[str, Any]:

@@ -23,7 +23,7 @@ class JobMiddleware(Middleware):  # type: ignore[misc]  # dramatiq is not checke
     actor_options = frozenset(OPTION_NAMES)
 
     def before_enqueue(self, broker: Any, message: Any, delay: int | None) -> None:
-        if isinstance(broker, StubBroker):
+        if isinstance(broker, StubBroker) and not is_worker_consumer.get():  # That enqueues delayed messages again.
             actor = broker.actors.get(message.actor_name)
             try:
                 build_headers(message, actor and JobOptions(actor.actor_name, actor.fn, actor.options), delay)

@@ -17,6 +17,7 @@ from uuid import UUID
 
 from sybline import limits
 from sybline.amqp_codec.properties import (
+    UNIQUE_EXPIRES_HEADER,
     UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
@@ -68,7 +69,17 @@ class JobOptions:
             raise ValueError(f"{name}: unique_per_tenant needs the option unique or debounce")
         reads_arguments = bool(self._unique) or isinstance(self._tenant, str)
         self._may_shift = reads_arguments and may_shift_arguments(declared or function)
-        self._has_warned = False
+        if self._may_shift:
+            self._warn_of_decorator()
+
+    def _warn_of_decorator(self) -> None:
+        named = {*(self._unique or ()), *([self._tenant] if isinstance(self._tenant, str) else ())}
+        effects = ["the tenant may be wrong"] if isinstance(self._tenant, str) else []
+        if self._unique and self._signature.parameters.keys() - self._unique:
+            effects.append("all of them are part of the unique key")
+        if effects:
+            text = "%s: a decorator may shift its positional arguments, so %s; pass %s by keyword"
+            log.warning(text, self._name, " and ".join(effects), ", ".join(sorted(named)))
 
     def _read_flag(self, options: Mapping[str, Any], option: str, *, default: bool) -> bool:
         if (value := options.get(option)) not in (None, True, False):
@@ -180,10 +191,6 @@ class JobOptions:
             if name not in (self._unique or ()):
                 with suppress(TypeError):  # Such a value cannot have been meant.
                     values[name] = _to_canonical(value)
-        if values and not self._has_warned:
-            self._has_warned = True
-            text = "%s: a decorator may shift its positional arguments, so all of them are compared; pass %s by keyword"
-            log.warning(text, self._name, ", ".join(self._unique or ()))
         return values
 
 
@@ -199,8 +206,9 @@ def read_tenant(job: str, value: object) -> str:
 
 
 def holds_key(headers: Mapping[str, Any]) -> bool:
-    """Return whether a message keeps a unique key while it waits. It must leave its queue as soon as it has expired."""
-    return headers.get(UNIQUE_KEY_HEADER) not in (None, "") and headers.get(UNIQUE_UNTIL_HEADER) != "none"
+    """Return whether a message keeps a unique key as long as it waits. Once expired, it must leave its queue."""
+    has_key = headers.get(UNIQUE_KEY_HEADER) not in (None, "")
+    return has_key and headers.get(UNIQUE_UNTIL_HEADER) != "none" and UNIQUE_EXPIRES_HEADER not in headers
 
 
 def without_key(headers: Mapping[str, Any]) -> dict[str, Any]:

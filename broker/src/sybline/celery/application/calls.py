@@ -1,17 +1,24 @@
 """Wraps the calls of Celery's fixed classes: groups, chords, retries and eager mode. `patches.py` has the reasons."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import cache, wraps
 from typing import Any
 
 from celery.result import ResultBase, ResultSet
 from celery.utils.imports import symbol_by_name
+from kombu.exceptions import KombuError
+from kombu.serialization import dumps, loads
 
 from sybline.celery import patches
 from sybline.celery.application.batches import flush_batches, open_batch
 from sybline.celery.application.sending import has_setup
 from sybline.celery.application.task_headers import TaskHeaders, retry_cause, sent_chord
+
+# Whether `apply` stands for a send. An application may also call it, and production then sends nothing either.
+_is_eager_send: ContextVar[bool] = ContextVar("is_eager_send", default=False)
 
 
 @cache  # The classes are patched once.
@@ -22,6 +29,8 @@ def wrap_calls() -> None:
     _wrap(patches.SEND_CHORD, _send_chord)
     _wrap(patches.RETRY, _retry)
     _wrap(patches.EAGER_TASK, _call_task)
+    _wrap(patches.EAGER_CHAIN, _send_canvas)
+    _wrap(patches.EAGER_CHORD, _send_canvas)
     _wrap(patches.EAGER_SIGNATURE, _apply_signature)
 
 
@@ -40,6 +49,15 @@ def _by_name(names: tuple[str, ...], values: tuple[Any, ...], options: dict[str,
     return options | dict(zip(names, values, strict=False))
 
 
+@contextmanager
+def _setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
+
+
 class _IsDuplicate:
     """The default of `is_duplicate`. In a batch, the answer comes with the task's confirm."""
 
@@ -53,7 +71,7 @@ class _IsDuplicate:
 def _send_group(send: Callable[..., Any], group: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     app = group.app
     if not has_setup(app) or app.conf.task_always_eager:
-        return send(*values, **options)
+        return _send_canvas(send, group, values, options)
     call = _by_name(patches.SEND_GROUP.parameters, values, options)
     with open_batch(app, is_group=True, producer=call.get("producer")) as batch:
         result = send(**(call | {"producer": call.get("producer") or batch.producer}))
@@ -74,20 +92,14 @@ def _mark_duplicates(result: Any, ids: set[str]) -> None:
 
 def _send_chord(send: Callable[..., Any], _chord: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     call = _by_name(patches.SEND_CHORD.parameters, values, options)
-    token = sent_chord.set((call["header"], call["partial_args"] or ()))
-    try:
+    with _setting(sent_chord, (call["header"], call["partial_args"] or ())):
         return send(*values, **options)
-    finally:
-        sent_chord.reset(token)
 
 
 def _retry(retry: Callable[..., Any], _task: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     given = _by_name(patches.RETRY.parameters, values, options).get("exc")
-    token = retry_cause.set(given if isinstance(given, BaseException) else sys.exception())
-    try:
+    with _setting(retry_cause, given if isinstance(given, BaseException) else sys.exception()):
         return retry(*values, **options)
-    finally:
-        retry_cause.reset(token)
 
 
 def _call_task(send: Callable[..., Any], task: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
@@ -96,12 +108,25 @@ def _call_task(send: Callable[..., Any], task: Any, values: tuple[Any, ...], opt
     return send(*values, **options)
 
 
+def _send_canvas(send: Callable[..., Any], _canvas: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    with _setting(_is_eager_send, value=True):
+        return send(*values, **options)
+
+
 def _apply_signature(run: Callable[..., Any], signature: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     app = getattr(signature.type, "app", None)
-    if app is not None and has_setup(app) and app.conf.task_always_eager:
+    if _is_eager_send.get() and app is not None and has_setup(app) and app.conf.task_always_eager:
         merged = signature.clone(*values, **options)
-        _check_call(app, signature.task, {**merged.options, "args": merged.args, "kwargs": merged.kwargs})
-    return run(*values, **options)
+        call = {**merged.options, "args": merged.args, "kwargs": merged.kwargs}
+        try:
+            _check_call(app, signature.task, call)
+        except TypeError:  # In production, a worker sends the later parts, with arguments that it has deserialized.
+            with suppress(KombuError):
+                kind, encoding, data = dumps([merged.args, merged.kwargs], signature.type.serializer)
+                call["args"], call["kwargs"] = loads(data, kind, encoding, force=True)
+            _check_call(app, signature.task, call)
+    with _setting(_is_eager_send, value=False):
+        return run(*values, **options)
 
 
 def _check_call(app: Any, name: str, call: dict[str, Any]) -> None:

@@ -10,6 +10,7 @@ from celery.app.task import Context
 from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.application.expiry import with_expiry
 from sybline.celery.links import link_of
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
@@ -25,6 +26,7 @@ class OutgoingTask:
     options: dict[str, Any] = field(default_factory=dict)  # The keywords of kombu's `Producer.publish`.
     state: Literal["unsent", "unconfirmed", "stored", "duplicate", "rejected"] = "unsent"
     position: int = 0  # In its batch.
+    has_backend: bool = False  # Whether its application stores results.
     is_debounced: bool = False
     was_unroutable: bool = False
     # A weak reference: in Celery 5.3, a result that is freed late cancels the wait of another one with its id.
@@ -36,7 +38,7 @@ class OutgoingTask:
         link = link_of(connection := producer.connection)
 
         def attempt() -> bool:
-            send = partial(producer.publish, self.body, **(self.options | {"retry": False}))
+            send = partial(producer.publish, self.body, **(self.options_for(producer) | {"retry": False}))
             if link is None:
                 send()
                 return False
@@ -52,6 +54,12 @@ class OutgoingTask:
                 raise
 
         self.state = "duplicate" if self.with_retries(producer, attempt)() else "stored"
+
+    def options_for(self, producer: Any) -> dict[str, Any]:
+        """Return the options for one attempt. They depend on what the producer's cluster supports."""
+        if self.options.get("expiration") is None:
+            return self.options
+        return with_expiry(self.options, producer, has_backend=self.has_backend, in_chord=bool(self.call.get("chord")))
 
     def nack_error(self) -> Any:
         return MessageNacked(f"the broker has rejected the task {self.name}; its queue may be full")

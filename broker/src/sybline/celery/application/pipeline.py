@@ -142,7 +142,9 @@ class Pipeline:
         task.state = "unconfirmed"
         usual, self._producer.channel = self._producer.channel, channel
         try:
-            self._producer.publish(task.body, **(task.options | {"retry": False, "timeout": self._timeout_s}))
+            self._producer.publish(
+                task.body, **(task.options_for(self._producer) | {"retry": False, "timeout": self._timeout_s})
+            )
         finally:
             self._producer.channel = usual
         channel.published += 1

@@ -12,6 +12,7 @@ from celery import signals
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.serialization import UnpickleableExceptionWrapper
 
+from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
 from sybline.celery.application import result_keys
 from sybline.celery.application.defaults import deletes_failures
@@ -48,11 +49,16 @@ class JobRequest(Extension):
             result_keys.note_key(self, self._job_queue)
 
     def revoked(self) -> Any:
-        link = self._job_consumer.link
-        if self.expires and link is not None and link.is_redriven(self.message) and self._inherited.maybe_expire():
-            with self._holding_ack(f"TaskRevokedError: the redriven task expired at {self.expires.isoformat()}"):
+        if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():
+            with self._holding_ack(f"TaskRevokedError: the {kind} task expired at {self.expires.isoformat()}"):
                 return self._inherited.revoked()
         return self._inherited.revoked()
+
+    def _kind_kept_at_expiry(self) -> str:
+        """Return what makes this task a dead letter if it has expired, or "" if Celery may delete it."""
+        if (link := self._job_consumer.link) is not None and link.is_redriven(self.message):
+            return "redriven"
+        return "unique" if UNIQUE_EXPIRES_HEADER in self.message.headers and not self._inherited.chord else ""
 
     def _announce_revoked(self, reason: str, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
         with self._explaining_ack(f"TaskRevokedError: {reason}"):

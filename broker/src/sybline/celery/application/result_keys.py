@@ -10,7 +10,7 @@ from celery import states
 from celery.backends.base import DisabledBackend
 from kombu.exceptions import KombuError
 
-from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.mixins import Extension, extend
 
@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 def note_key(request: Any, queue: str) -> None:
     """Pass the key that a received task holds to the process that runs it."""
     headers, fields = request.message.headers, request.request_dict
+    if UNIQUE_EXPIRES_HEADER in headers and request.expires and request.expires < request.app.now():
+        return  # A later call may have the key by now.
     key, until = headers.get(UNIQUE_KEY_HEADER), headers.get(UNIQUE_UNTIL_HEADER, "ack")
     if key and until == "ack" and not isinstance(request.task.backend, DisabledBackend):
         fields["properties"] = {**fields["properties"], _PROPERTY: (queue, str(key))}

@@ -14,15 +14,14 @@ from typing import Any, Final
 from celery import Celery
 from celery.utils.imports import instantiate
 
-from sybline import limits
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
-from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_KEY_HEADER
+from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.result_keys import KeyFreeing
 from sybline.celery.application.task_headers import TaskHeaders
-from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
-from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.send_hook import send_hook
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
@@ -154,6 +153,7 @@ class _TaskProducer:
         task = self._task
         if task.state == "unsent" or options.get("headers") is self._headers:
             task.body, task.options = body, options
+            task.has_backend = bool(self._app.backend_cls or self._app.conf.result_backend)
             self._publish_task()
         elif task.state == "stored":  # A monitor would show a duplicate as pending forever.
             self._producer.publish(body, **options)
@@ -161,19 +161,7 @@ class _TaskProducer:
             task.send_event = lambda producer: producer.publish(body, **options)
 
     def _publish_task(self) -> None:
-        options = self._task.options
-        # The other transport always does this.
-        if options.get("expiration") is not None and isinstance(link_of(self._producer.connection), AmqpLink):
-            options["expiration"] = _ttl_s(options["expiration"], options["headers"])
         if (batch := batch_of(self._app, self._task)) is None:
             self._task.publish(self._producer)
         else:
             batch.add(self._task, self._producer)
-
-
-def _ttl_s(expires_s: float, headers: dict[str, Any]) -> float:
-    """Return the TTL of a task. The broker counts it from the end of the delay."""
-    if headers.get("expires") and has_expiry_grace(headers):
-        return min(expires_s + EXPIRY_GRACE_S, limits.TTL_MS_MAX / 1000)
-    delay_s: float = headers.get(DELAY_HEADER, 0) / 1000 if ETA_HEADER in headers else 0
-    return max(0, min(expires_s - delay_s, limits.TTL_MS_MAX / 1000))

@@ -16,6 +16,7 @@ from sybline.amqp_codec.properties import (
     DELAY_HEADER,
     DELIVERY_COUNT_HEADER,
     GROUP_HEADER,
+    UNIQUE_EXPIRES_HEADER,
     UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
@@ -24,7 +25,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.celery.application.task_options import find_options
 from sybline.celery.envelope import ETA_HEADER
-from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, holds_key, is_next_run, to_delay_ms, without_key
+from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, is_next_run, to_delay_ms, without_key
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
@@ -68,9 +69,6 @@ class TaskHeaders:
             self._add_tenant()
             if self._own is not None:
                 self.values = self._own.unique_headers(self._args, self._kwargs, self._tenant) | self.values
-        # An expired part stays until a worker reports it to its chord. With a key, it would have new calls dropped.
-        if options.get("chord") and options.get("expires") is not None and holds_key(self.values):
-            self.values = without_key(self.values)
         key = self.values.get(UNIQUE_KEY_HEADER)
         if key is not None and (self._is_part_of_job() or is_next_run(key, self._inherited)):
             self.values[UNIQUE_RETRY_HEADER] = True
@@ -84,7 +82,7 @@ class TaskHeaders:
     def _read_given(self) -> dict[str, Any]:
         """Return the caller's headers. A retry or a subtask may have copied some that are not true of it."""
         given, inherited = self._options.get("headers") or {}, self._inherited
-        stale, kept = {WAITED_HEADER}, {}
+        stale, kept = {WAITED_HEADER, UNIQUE_EXPIRES_HEADER}, {}
         if given.get(_ERROR_HEADER) == inherited.get(_ERROR_HEADER):
             stale.add(_ERROR_HEADER)
         if SCHEDULE_HEADER in inherited:

@@ -9,22 +9,27 @@ from sybline.client.declarations import JOBS_SINCE
 from sybline.jobs.support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
 from sybline.v1 import admin_pb2, queues_pb2
 
-_FREES_KEYS_SINCE: Final = 9  # A state version.
+# State versions.
+_FREES_KEYS_SINCE: Final = 9
+_EXPIRES_KEYS_SINCE: Final = 10
 
 
 class GrpcLink:
     """The link of one connection."""
 
     def __init__(self) -> None:
-        self._is_checked = self._can_free_keys = False
+        self._state_version = 0
+
+    def _has_version(self, channel: Any, version: int) -> bool:
+        """Return whether the cluster has a state version. It never loses one."""
+        if self._state_version < version:
+            with channel.connection.shared.use_client() as broker:
+                self._state_version = call(broker, "ListSettings", admin_pb2.ListSettingsRequest()).state_version
+        return self._state_version >= version
 
     def check_broker(self, channel: Any) -> None:
-        if self._is_checked:
-            return
-        with channel.connection.shared.use_client() as broker:
-            if call(broker, "ListSettings", admin_pb2.ListSettingsRequest()).state_version < JOBS_SINCE:
-                raise UnsupportedBrokerError(TOO_OLD)
-        self._is_checked = True
+        if not self._has_version(channel, JOBS_SINCE):
+            raise UnsupportedBrokerError(TOO_OLD)
 
     def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
         publisher = channel.connection.publisher
@@ -51,10 +56,10 @@ class GrpcLink:
         lease = message.channel.unacked.get(message.delivery_tag)
         return isinstance(lease, Lease) and lease.message._is_redriven
 
+    def expires_keys(self, channel: Any) -> bool:
+        return self._has_version(channel, _EXPIRES_KEYS_SINCE)
+
     def free_key(self, channel: Any, queue: str, key: str) -> None:
-        with channel.connection.shared.use_client() as broker:
-            if not self._can_free_keys:
-                settings = call(broker, "ListSettings", admin_pb2.ListSettingsRequest())
-                self._can_free_keys = settings.state_version >= _FREES_KEYS_SINCE
-            if self._can_free_keys:
+        if self._has_version(channel, _FREES_KEYS_SINCE):
+            with channel.connection.shared.use_client() as broker:
                 call(broker, "Queues.FreeKey", queues_pb2.FreeKeyRequest(name=queue, unique_key=key, unacked_only=True))

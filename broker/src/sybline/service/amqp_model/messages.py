@@ -42,7 +42,7 @@ from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_h
 from sybline.state_machine.metadata.occurrences import (
     parse_occurrence,
 )
-from sybline.state_machine.metadata.unique_rules import parse_rule
+from sybline.state_machine.metadata.unique_rules import check_rule
 from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, Route
@@ -105,7 +105,7 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
         warn_of_misspelled_delay_header()
     if not _CHECKED_HEADERS.isdisjoint(headers):
         try:
-            parse_rule(headers.get)
+            check_rule(headers.get)
             parse_occurrence(headers.get)
         except ValueError as error:
             raise precondition_failed(str(error)) from None

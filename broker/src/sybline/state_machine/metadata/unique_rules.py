@@ -1,10 +1,12 @@
 """The headers with which a message carries its own rule of uniqueness (F-22)."""
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.amqp_codec.properties import (
+    UNIQUE_EXPIRES_HEADER,
     UNIQUE_FOR_HEADER,
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
@@ -14,6 +16,7 @@ from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_u
 
 _PREFIX: Final = b"x-unique-"
 REPLACE_NAME: Final = UNIQUE_REPLACE_HEADER.encode()
+_EXPIRES_NAME: Final = UNIQUE_EXPIRES_HEADER.encode()
 _FLAGS: Final = {"": False, "false": False, "0": False, "true": True, "1": True}
 _DIGITS_MAX: Final = 20
 
@@ -29,6 +32,7 @@ class UniqueRule(NamedTuple):
     is_carried: bool = True  # A delay queue keeps the key for the next queue. Before state version 8, none did.
     is_listed: bool = False  # Every queue notes the key, for a cancel or a replacement.
     has_run: bool | None = None  # What a counter in its headers suggests, if it has one; see `retry_marks.py`.
+    expires_ms: int | None = None  # So long after its publish, the message takes its key only while it is leased.
     # Only a holding queue reads these two; see `delayed_routes.py`.
     route_digest: bytes = b""
     has_unique_targets: bool = False
@@ -58,10 +62,24 @@ def read_unique_rule(stored: bytes) -> UniqueRule | None:
         return UniqueRule(digest)
 
 
+def add_expiry(rule: UniqueRule, stored: bytes) -> UniqueRule:
+    """Complete a rule with the header that state version 9 does not know."""
+    if _EXPIRES_NAME in stored:
+        with suppress(ValueError):  # As in `read_unique_rule`.
+            return rule._replace(expires_ms=_read_ms(header_finder(stored), UNIQUE_EXPIRES_HEADER, limits.TTL_MS_MAX))
+    return rule
+
+
+def check_rule(find: Callable[[str], object]) -> None:
+    """Raise ValueError if the headers that `find` returns have an invalid rule."""
+    parse_rule(find)
+    _read_ms(find, UNIQUE_EXPIRES_HEADER, limits.TTL_MS_MAX)
+
+
 def check_rule_headers(stored: bytes) -> None:
     """Raise ValueError if a header set has an invalid rule."""
     if stored.find(_PREFIX) >= 0:
-        parse_rule(header_finder(stored))
+        check_rule(header_finder(stored))
 
 
 def has_own_rule(stored: bytes) -> bool:
@@ -72,19 +90,24 @@ def has_own_rule(stored: bytes) -> bool:
 
 def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule:
     """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, if invalid."""
-    until, for_ms = as_text(find(UNIQUE_UNTIL_HEADER)), as_text(find(UNIQUE_FOR_HEADER))
+    until = as_text(find(UNIQUE_UNTIL_HEADER))
     if until not in ("", "delivery", "ack", "none"):
         raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: it must be delivery, ack or none")
-    is_number = for_ms.isascii() and for_ms.isdigit() and len(for_ms) <= _DIGITS_MAX
-    if for_ms and not (is_number and int(for_ms) <= limits.UNIQUE_FOR_MS_MAX):
-        allowed = f"a whole number of milliseconds from 0 to {limits.UNIQUE_FOR_MS_MAX}"
-        raise ValueError(f"invalid header {UNIQUE_FOR_HEADER}: it must be {allowed}")
+    for_ms = _read_ms(find, UNIQUE_FOR_HEADER, limits.UNIQUE_FOR_MS_MAX)
     is_retry, replaces = read_flag(find, UNIQUE_RETRY_HEADER), read_flag(find, UNIQUE_REPLACE_HEADER)
     if replaces and until == "none":
         raise ValueError(f"invalid header {UNIQUE_UNTIL_HEADER}: with {UNIQUE_REPLACE_HEADER}, it cannot be none")
     own_until = "" if until == "none" else until or None
     # A retry copies its job's headers, and must not delete a newer update.
-    return UniqueRule(digest, own_until, int(for_ms) if for_ms else None, is_retry, replaces and not is_retry)
+    return UniqueRule(digest, own_until, for_ms, is_retry, replaces and not is_retry)
+
+
+def _read_ms(find: Callable[[str], object], name: str, most_ms: int) -> int | None:
+    if not (text := as_text(find(name))):
+        return None
+    if not (text.isascii() and text.isdigit() and len(text) <= _DIGITS_MAX and int(text) <= most_ms):
+        raise ValueError(f"invalid header {name}: it must be a whole number of milliseconds from 0 to {most_ms}")
+    return int(text)
 
 
 def read_flag(find: Callable[[str], object], name: str) -> bool:

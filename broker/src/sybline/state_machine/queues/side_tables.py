@@ -111,29 +111,37 @@ class _UniqueKeys(SideTable[UniqueKeys]):
             if table.carried.messages:  # From now on, an expiry is a failure, and no end of a delay.
                 for span in spans:
                     table.carried.remove(span.key, span.end)
+        elif table.expiries.messages:
+            table.free_expired(spans)
 
     def on_remove(self, queue: Queue, table: UniqueKeys, key: int, end: int) -> None:
         table.of_messages.remove(key, end)
         if table.carried.messages:
             table.carried.remove(key, end)
+        if table.expiries.messages:
+            table.expiries.remove(key, end)
         if table.by_route:
             table.by_route.remove(key, end)
 
     def on_clear(self, queue: Queue, table: UniqueKeys, kept: list[tuple[int, int]]) -> None:
         table.of_messages.keep_only(kept)
         table.carried.keep_only(kept)
+        table.expiries.keep_only(kept)
         table.by_route.keep_only(kept)
 
     def copy_rows(self, table: UniqueKeys, key: int, end: int, why: Transfer) -> Arrival:
         rows = list(table.of_messages.between(key, end))
         carried = list(table.carried.between(key, end)) if why == "due" else []
+        expiries = list(table.expiries.between(key, end)) if table.expiries.messages else []
 
-        def arrive(_: State, target: Queue, new_key: int) -> None:
+        def arrive(state: State, target: Queue, new_key: int) -> None:
             for former, digest, flags in rows:
                 new_flags = flags if why == "due" else uniqueness.flags_after_move(target, flags)
                 target.ensure_unique_keys().of_messages.append(new_key + former - key, digest, new_flags)
             for former, *values in carried:
                 table.carried.append(new_key + former - key, *values)
+            for former, count, due_ms in expiries:
+                uniqueness.set_expiry(state, target, new_key + former - key, count, due_ms)
 
         return arrive
 
@@ -141,7 +149,7 @@ class _UniqueKeys(SideTable[UniqueKeys]):
         return bool(table.of_messages)
 
     def list_keys(self, table: UniqueKeys) -> Iterable[int]:
-        return (row[0] for row in (*table.of_messages.dump(), *table.carried))
+        return (row[0] for row in (*table.of_messages.dump(), *table.carried, *table.expiries))
 
 
 class _Attributes(SideTable[MessageAttributeTables]):

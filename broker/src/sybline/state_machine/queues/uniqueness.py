@@ -9,14 +9,16 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.metadata import retry_marks
 from sybline.state_machine.metadata.header_values import hash_unique_key
-from sybline.state_machine.metadata.unique_rules import UniqueRule, read_unique_rule
+from sybline.state_machine.metadata.unique_rules import UniqueRule, add_expiry, read_unique_rule
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.digest_table import DigestRow, DigestTable
-from sybline.state_machine.queues.structures.unique_keys import UniqueKeys, own_until, row_flags
+from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.queues.structures.unique_keys import EXPIRED, UniqueKeys, own_until, row_flags
 from sybline.state_machine.state import State
 
 DUPLICATE: Final = "duplicate"  # In `QueueCounters.refused`, which cannot get another field.
 DELETED_PER_TICK_MAX: Final = 2_000  # Each takes about 2 us.
+_EXPIRY_COST: Final = 20  # Freeing the key of a waiting message takes as long as deleting this many.
 _KEYS_PER_RANGE: Final = 10
 _LISTED_MAX: Final = 1_000  # Of the messages with one key that do not take it, because any number may be parked.
 # By digest: the place of the first message with that key, how many neighbours have it, and their rule.
@@ -31,6 +33,8 @@ def read_rule(state: State, stored: bytes) -> UniqueRule | None:
     rule = read_unique_rule(stored)
     if rule and state.version >= versions.RECOGNIZED_RETRIES:
         rule = retry_marks.apply_counters(rule, stored)
+    if rule and state.version >= versions.KEY_EXPIRY:
+        rule = add_expiry(rule, stored)
     return rule._replace(is_listed=True) if rule and state.version >= versions.LISTED_KEYS else rule
 
 
@@ -130,11 +134,19 @@ def take_keys(state: State, queue: Queue, key: int, messages: int, keyed: KeyedM
                 _carry(queue, each, rule)
                 if queue.delays_for and (is_taken or rule.is_listed):
                     unique.by_route.append(each, rule.route_digest, is_taken)
+            if rule.expires_ms is not None:
+                set_expiry(state, queue, key + place, min(count, messages - place), state.timer_ms + rule.expires_ms)
         # The time counts from the job's first publish, or from when a delayed exchange routes it.
         if not (rule.is_retry or queue.delays_for):
             _open_window(state, queue, rule)
     if queue.unique is not None and queue.options.unique_for_ms:
         state.timers.unique_keys.arm(queue)  # After a step back of the clock, even the oldest key can be due earlier.
+
+
+def set_expiry(state: State, queue: Queue, key: int, count: int, due_ms: int) -> None:
+    """Let new messages free their unique keys at a time, or with EXPIRED, at once."""
+    queue.ensure_unique_keys().expiries.append(key, count, state.timer_ms if due_ms == EXPIRED else due_ms)
+    state.timers.unique_keys.arm(queue)
 
 
 def _open_window(state: State, queue: Queue, rule: UniqueRule) -> None:
@@ -181,7 +193,13 @@ def admit_carried(rule: UniqueRule, state: State, target: Queue, key: int) -> No
 
 
 def delete_expired_keys(state: State) -> None:
-    """Delete the next batch of the keys whose `unique_for_ms` has passed."""
+    """Delete the next batch of the keys whose `unique_for_ms` has passed, and free those of expired messages."""
     left = DELETED_PER_TICK_MAX
     while left > 0 and (queue := state.timers.unique_keys.first_due(state.timer_ms)) is not None:
-        left -= 1 + queue.ensure_unique_keys().delete_expired(queue.options.unique_for_ms, state.timer_ms, left)
+        unique = queue.ensure_unique_keys()
+        left -= 1 + unique.delete_expired(queue.options.unique_for_ms, state.timer_ms, left)
+        while left > 0 and (row := unique.expiries.first_due(state.timer_ms)) is not None:
+            left -= _EXPIRY_COST
+            unique.expiries.set_due_time(key := row[0], EXPIRED)
+            if queue.leased.at(key) is None:  # A running job keeps its key.
+                unique.free([MessageRange(key, 1, 0, 0)])

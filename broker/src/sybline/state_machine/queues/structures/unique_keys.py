@@ -16,6 +16,7 @@ from sybline.util.binary import KEYS
 _SLOTS: Final = 1 << 20  # Each millisecond has this many row numbers in `recent`. A row takes the first free one.
 _LINGER_MS: Final = 1_000  # Expired keys are ignored at once, and deleted in batches.
 _OWN_WINDOW_COST: Final = 10  # Deleting a key with its own time takes as long as deleting this many others.
+EXPIRED: Final = 1 << 62  # In `expiries`, in place of a time that has passed.
 _UNTILS: Final = (None, "delivery", "ack", "")  # A message's own rule, by the upper bits of its row's flags.
 
 
@@ -51,6 +52,7 @@ class UniqueKeys:
         "_shift_ms",
         "by_route",
         "carried",
+        "expiries",
         "of_messages",
         "own_ends",
         "own_windows",
@@ -69,6 +71,7 @@ class UniqueKeys:
         self.carried = KeyTable(owner, KEYS)
         # Only in a holding queue: the rows of its scheduled messages again, with the digests of key and route (R-14).
         self.by_route = DigestTable(owner)
+        self.expiries = DueTimeTable(owner)  # By sort key, when a message stops taking its key while it waits.
         self._next_number = 0
         self._live_from = 0  # The rows of `recent` below this had expired when `unique_for_ms` last changed.
         self._shift_ms = 0  # The steps back of the clock, which the times in `recent` do not follow.
@@ -112,6 +115,11 @@ class UniqueKeys:
                 if (own_until(flags) or queue_until) != "ack":
                     table.remove(key, key + 1, keeps_rows=True)
 
+    def free_expired(self, spans: Iterable[MessageRange]) -> None:
+        """Free the keys that have expired during the leases of these messages."""
+        rows = [row for span in spans for row in self.expiries.between(span.key, span.end)]
+        self.free(MessageRange(key, count, 0, 0) for key, count, due_ms in rows if due_ms == EXPIRED)
+
     def record_own_window(self, digest: bytes, ends_ms: int) -> None:
         """Take a key until this time."""
         number = self.own_ends.end
@@ -145,12 +153,13 @@ class UniqueKeys:
         self._live_from = min(self._next_number, self._first_live(for_ms, timer_ms))
 
     def deletion_due_ms(self, for_ms: int) -> int | None:
-        """Return when to delete expired keys next, or None."""
+        """Return when to free or delete expired keys next, or None."""
         due_ms = self.own_ends.earliest_ms()
         if (first := self.recent.first_number()) is not None:
             common_ms = first // _SLOTS - self._shift_ms + (0 if first < self._live_from else for_ms)
             due_ms = common_ms if due_ms is None else min(due_ms, common_ms)
-        return None if due_ms is None else due_ms + _LINGER_MS
+        due_ms = min(EXPIRED if due_ms is None else due_ms + _LINGER_MS, self.expiries.earliest_ms() or EXPIRED)
+        return None if due_ms == EXPIRED else due_ms
 
     def delete_expired(self, for_ms: int, timer_ms: int, budget: int) -> int:
         """Delete up to `budget` expired keys, and return the budget used."""
@@ -163,11 +172,16 @@ class UniqueKeys:
 
     # --- checkpoints ---
     @property
+    def _newer_tables(self) -> tuple[DigestTable | KeyTable, ...]:
+        """The tables that state version 7 does not know, in the order in which releases have added them."""
+        return self.own_windows, self.own_ends, self.carried, self.by_route, self.expiries
+
+    @property
     def _rule_tables(self) -> tuple[DigestTable | KeyTable, ...]:
-        """The tables that state version 7 does not know, unless they are empty."""
-        if self.by_route:
-            return self.own_windows, self.own_ends, self.carried, self.by_route
-        return (self.own_windows, self.own_ends, self.carried) if self.own_windows or self.carried.messages else ()
+        """Those tables without the empty ones at their end, which an earlier release would not store."""
+        if self.expiries.messages:
+            return self._newer_tables
+        return self._newer_tables[: 4 if self.by_route else 3 if self.own_windows or self.carried.messages else 0]
 
     def add_rules_to_checkpoint(self, capture: Capture) -> tuple[bytes, ...]:
         """Add the tables that `UniqueKeysPages` has no field for, and return their page numbers."""
@@ -182,8 +196,7 @@ class UniqueKeys:
         """Fill the empty tables from checkpoint pages."""
         self.of_messages.load_pages(saved.of_messages, reader)
         self.recent.load_pages(saved.recent, reader)
-        tables: tuple[DigestTable | KeyTable, ...] = self.own_windows, self.own_ends, self.carried, self.by_route
-        for table, pages in zip(tables, rules, strict=False):
+        for table, pages in zip(self._newer_tables, rules, strict=False):
             table.load_pages(pages, reader)
         self._next_number, self._live_from, self._shift_ms = saved.next_number, saved.live_from, saved.shift_ms
 
