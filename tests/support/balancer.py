@@ -62,23 +62,21 @@ class Balancer:
                 with contextlib.suppress(OSError):
                     there, back = await asyncio.open_connection(*self._targets[index], local_addr=(self._source, 0))
                     with contextlib.closing(back):
-                        await _join((reader, back), (there, writer))
+                        await self._join((reader, back), (there, writer))
                     return
 
+    async def _join(self, *ways: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
+        """Pass on bytes in both ways until one side ends."""
+        tasks = [asyncio.create_task(self._pass_on(*way)) for way in ways]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
 
-async def _join(*ways: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
-    """Pass on bytes in both ways until one side ends."""
-    tasks = [asyncio.create_task(_pass_on(*way)) for way in ways]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-
-
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(OSError):
-        while data := await reader.read(_READ_BYTES):
-            writer.write(data)
-            await writer.drain()
+    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError):
+            while data := await reader.read(_READ_BYTES):
+                writer.write(data)
+                await writer.drain()

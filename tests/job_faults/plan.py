@@ -1,0 +1,36 @@
+"""What a seed stands for. Consecutive seeds take the applications and the faults in turn."""
+
+import random
+from dataclasses import dataclass
+
+# A seed has one fault that takes clients long to notice, and two others.
+LONG = ("hang", "partition", "lost-majority")
+SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all")
+OUTAGES = ("lost-majority", "alarm", "crash-of-all")
+_APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
+_LAYERS = ("", "celery-5.6", "celery-5.3", "celery-5.5", "celery-5.4")
+
+
+@dataclass(frozen=True)
+class Plan:
+    seed: int
+    framework: str
+    backend: str
+    layer: str  # An older Celery, as the comparison installs it.
+    has_one_address: bool
+    faults: tuple[str, ...]
+
+    def __str__(self) -> str:
+        addresses = "one address" if self.has_one_address else "all members listed"
+        return f"seed {self.seed}: {self.layer or self.framework}, results in {self.backend}, {addresses}"
+
+
+def plan_of(seed: int) -> Plan:
+    rng = random.Random(seed)
+    turn, index = divmod(seed, len(_APPLICATIONS))
+    framework, backend = _APPLICATIONS[index]
+    layer = _LAYERS[turn % len(_LAYERS)] if framework == "celery" else ""
+    short = SHORT[seed % len(SHORT)]
+    faults = [LONG[seed % len(LONG)], short, rng.choice([each for each in SHORT if each != short])]
+    rng.shuffle(faults)
+    return Plan(seed, framework, backend, layer, rng.random() < 0.4, tuple(faults))

@@ -1,0 +1,48 @@
+"""A proxy for AMQP that breaks connections before or within a chosen frame."""
+
+import asyncio
+import contextlib
+import random
+from typing import Any
+
+from tests.support.balancer import Balancer
+
+_HEAD_BYTES = 7  # A frame's type, channel and size.
+_FRAMES_MAX = 40
+
+
+class Breaker:
+    """Chooses a frame among those of all connections, in both directions."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._frames_left = 0
+        self.breaks = 0
+
+    def arm(self) -> None:
+        """Have one of the next frames break its connection."""
+        self._frames_left = self._rng.randint(1, _FRAMES_MAX)
+
+    def cut(self, frame: bytes) -> bytes:
+        """Return the part of a frame that arrives."""
+        self._frames_left -= 1
+        if self._frames_left:
+            return frame
+        self.breaks += 1
+        return frame[: self._rng.choice((0, self._rng.randrange(len(frame))))]
+
+
+class BreakingProxy(Balancer):
+    def __init__(self, breaker: Breaker, addresses: list[str], **options: Any) -> None:
+        super().__init__(addresses, **options)
+        self._breaker = breaker
+
+    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+            while True:
+                head = await reader.readexactly(_HEAD_BYTES)
+                frame = head + await reader.readexactly(1 if head[:4] == b"AMQP" else int.from_bytes(head[3:]) + 1)
+                writer.write(passed := self._breaker.cut(frame))
+                await writer.drain()
+                if passed != frame:
+                    return
