@@ -66,7 +66,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.9.0
+        title: SyblineCluster 0.10.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2344,7 +2344,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.9.0
+        title: SyblineBackup 0.10.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2515,7 +2515,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.9.0
+        title: SyblineQueue 0.10.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3068,7 +3068,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.9.0
+        title: SyblineUser 0.10.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3387,7 +3387,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.9.0
+        title: SyblineVhost 0.10.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3604,7 +3604,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.9.0
+        title: SyblineExchange 0.10.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3815,7 +3815,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.9.0
+        title: SyblineBinding 0.10.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4013,7 +4013,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.9.0
+        title: SyblinePolicy 0.10.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

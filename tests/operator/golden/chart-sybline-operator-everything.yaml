@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-member
@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-operator
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-overview
@@ -52,7 +52,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-queue
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: sybline-system
@@ -85,7 +85,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.9.0
+        app.kubernetes.io/version: 0.10.0
         team: shop
     spec:
       containers:
@@ -98,7 +98,7 @@ spec:
         - --namespace=staging
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.9.0
+          value: sybline:0.10.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -185,7 +185,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: sybline-system
@@ -219,7 +219,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     release: prometheus
     team: shop
   name: release
@@ -242,7 +242,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     release: prometheus
     team: shop
   name: release
@@ -734,7 +734,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: shop
@@ -966,7 +966,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: staging
@@ -1198,7 +1198,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: shop
@@ -1218,7 +1218,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: staging
@@ -1238,7 +1238,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release-metrics
   namespace: sybline-system
@@ -1259,7 +1259,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release-scaler
   namespace: sybline-system
@@ -1283,7 +1283,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     team: shop
   name: release
   namespace: sybline-system

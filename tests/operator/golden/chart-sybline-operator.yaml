@@ -5,7 +5,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
 rules:
 - apiGroups:
@@ -235,7 +235,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: sybline-plugin
 rules:
 - apiGroups:
@@ -325,7 +325,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: sybline-plugin-backups
 rules:
 - apiGroups:
@@ -363,7 +363,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
   name: syblineclusters-edit
 rules:
@@ -402,7 +402,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
   name: syblineclusters-view
 rules:
@@ -459,7 +459,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -477,7 +477,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
   namespace: sybline-system
 spec:
@@ -497,7 +497,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.9.0
+        app.kubernetes.io/version: 0.10.0
     spec:
       affinity:
         podAntiAffinity:
@@ -518,7 +518,7 @@ spec:
         - --lease=release
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.9.0
+          value: sybline:0.10.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -527,7 +527,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: sybline-operator:0.9.0
+        image: sybline-operator:0.10.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -604,7 +604,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
   namespace: sybline-system
 spec:
@@ -633,7 +633,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
   namespace: sybline-system
 spec:
@@ -650,7 +650,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release-lease
   namespace: sybline-system
 rules:
@@ -677,7 +677,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release-lease
   namespace: sybline-system
 roleRef:
@@ -696,7 +696,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -716,7 +716,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release-scaler
   namespace: sybline-system
 spec:
@@ -737,7 +737,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
   name: release
   namespace: sybline-system
 ---
@@ -792,7 +792,7 @@ spec:
       in docs/operations/upgrade.md
     reason: Forbidden
   variables:
-  - expression: '[object, oldObject].map(each, each == null ? ''0.9.0'' : request.kind.kind == ''CustomResourceDefinition''
+  - expression: '[object, oldObject].map(each, each == null ? ''0.10.0'' : request.kind.kind == ''CustomResourceDefinition''
       ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : request.kind.kind == ''Deployment''
       ? string(each.spec.template.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
     name: versions
