@@ -360,7 +360,8 @@ e2e-tenants: sync  ## queues and users across namespaces, 1,000 of them, and wit
 	$(E2E) e2e-tenants-here
 
 e2e-operations: LONG = 1
-e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash, OLD_IMAGE=one of 0.2.0
+e2e-operations: EXTRA_IMAGE = without-backups
+e2e-operations: sync  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash
 	$(E2E) e2e-operations-here
 
 e2e-workers: LONG = 1
@@ -396,7 +397,7 @@ e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 
 e2e-operations-here:
-	$(BIN)/python -m tests.e2e.operations --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)') --old-image '$(OLD_IMAGE)'
+	$(BIN)/python -m tests.e2e.operations --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)') $(if $(OLD_IMAGE),--old-image $(OLD_IMAGE))
 
 e2e-workers-here:
 	$(BIN)/python -m tests.e2e.workers --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) --packages build/e2e/celery \

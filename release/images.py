@@ -9,12 +9,14 @@ from typing import Final
 
 from charts.generate import VERSION
 from release.registry import Registry, find_digest
-from release.tools import run
+from release.tools import ReleaseError, run
 
 BROKER: Final = "sybline"
 OPERATOR: Final = "sybline-operator"
 DOCKERFILES: Final = {BROKER: "broker/Dockerfile", OPERATOR: "operator/Dockerfile"}
 _CHECKS: Final = {BROKER: "version", OPERATOR: "crd"}
+# These modules load the native libraries, which those commands do not need.
+_SERVERS: Final = {BROKER: "sybline.app.member_process", OPERATOR: "sybline_operator.process.operate"}
 ARCHITECTURES: Final = ("amd64", "arm64")
 
 
@@ -36,9 +38,17 @@ def build(registry: Registry, name: str, base: str, repository: str) -> None:
 
 
 def check(registry: Registry, name: str) -> None:
-    """Start the built image that the engine's processor can run."""
-    architecture = run("docker", "version", "--format={{.Server.Arch}}", quiet=True).split()[0]
-    run("docker", "run", "--rm", "--network=none", f"{registry.image(name)}-{architecture}", _CHECKS[name])
+    """Start the built image of every architecture. The engine needs an emulator for those of other processors."""
+    for architecture in ARCHITECTURES:
+        start = ("docker", "run", "--rm", "--network=none", "--pull=never", f"--platform=linux/{architecture}")
+        image = f"{registry.image(name)}-{architecture}"
+        try:
+            run(*start, image, _CHECKS[name])
+        except ReleaseError as error:
+            if "exec format error" not in str(error):
+                raise
+            raise ReleaseError(f"{error}\nInstall an emulator for {architecture}, such as qemu-user-static.") from error
+        run(*start, "--entrypoint=/opt/sybline/bin/python", image, "-c", f"import {_SERVERS[name]}")
 
 
 def push(registry: Registry, name: str) -> str:

@@ -67,8 +67,10 @@ class Pages:
     def build_notes(self) -> str:
         """Return the release's notes without their title, followed by the commands to install."""
         _, _, text = self._read(path := f"docs/releases/{VERSION}.md").partition("\n\n")
-        if "not released yet" in text.lower():
-            raise ReleaseError(f'{path} says "not released yet"')
+        entry = "".join(line for line in self._read("CHANGELOG.md").splitlines() if f"[{VERSION}]" in line)
+        for page, words in ((path, text), ("CHANGELOG.md", entry)):
+            if "not released yet" in words.lower():
+                raise ReleaseError(f'{page} says "not released yet"')
         return f"{text}\n{self._describe_install()}"
 
     def _describe_install(self) -> str:

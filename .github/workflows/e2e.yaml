@@ -7,6 +7,7 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:  # A release waits for the core.
 permissions:
   contents: read
 concurrency:
@@ -71,6 +72,8 @@ jobs:
           tests/integration/test_backup_interference.py
       - if: matrix.suite == 'long'
         run: make e2e LONG=1
+        env:
+          SYBLINE_E2E_REDIS_IMAGE: redis:7.4  # The nodes pull it.
       - if: matrix.suite == 'crash' || matrix.suite == 'workers'
         name: Route to the pods, because these suites run the operator on this machine
         run: |

@@ -31,8 +31,10 @@ jobs:
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::The tag is $GITHUB_REF_NAME, but pyproject.toml has version $version."; exit 1; }
           [ -f "docs/releases/$version.md" ] || { echo "::error::docs/releases/$version.md is missing."; exit 1; }
       - run: make check test
+  e2e:
+    uses: ./.github/workflows/e2e.yaml
   publish:
-    needs: check
+    needs: [check, e2e]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:
@@ -63,6 +65,8 @@ jobs:
           go install "github.com/sigstore/cosign/v3/cmd/cosign@$COSIGN"
           go install "github.com/anchore/syft/cmd/syft@$SYFT"
           echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
+      - name: install the emulator that starts the images for arm64
+        run: sudo apt-get update -qq && sudo apt-get install -qq --no-install-recommends qemu-user-static
       - name: log in to the registry
         env:
           REGISTRY: ${{ vars.REGISTRY }}

@@ -8,7 +8,7 @@ from typing import Final
 from charts.generate import VERSION
 from tests.e2e.kube import Failed, run
 from tests.e2e.processes import stream
-from tests.support.releases import LATEST, installed
+from tests.support.releases import LATEST, SECOND, installed
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 CONTEXT: Final = (
@@ -21,8 +21,9 @@ CONTEXT: Final = (
     "operator/src/**/*",
 )  # as .dockerignore has it
 DOCKERFILES: Final = {"broker": "broker/Dockerfile", "operator": "operator/Dockerfile"}
-# Only long runs need these: the example, and the broker of the last release.
-EXTRAS: Final = {"shop": f"django-shop:{VERSION}", "release": f"sybline:release-{LATEST}"}
+# Only long runs need these: the example, and the brokers of the last release and of the last without online backups.
+_RELEASES: Final = {"release": LATEST, "without-backups": SECOND}
+EXTRAS: Final = {"shop": f"django-shop:{VERSION}"} | {name: f"sybline:release-{at}" for name, at in _RELEASES.items()}
 BUILD_S: Final = 1_200.0  # the first time; later the layers with the requirements exist
 
 
@@ -76,7 +77,7 @@ def build_extra(name: str, *, network: str = "default") -> str:
     if name == "shop":
         context, file = ROOT / "examples/django-shop", "Dockerfile"
     else:
-        context, file = installed(LATEST).source, DOCKERFILES["broker"]
+        context, file = installed(_RELEASES[name]).source, DOCKERFILES["broker"]
     _build(file, EXTRAS[name], network, context)
     return EXTRAS[name]
 

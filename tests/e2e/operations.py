@@ -20,8 +20,9 @@ from sybline.client.errors import BrokerError
 from sybline.v1 import queues_pb2
 from tests.e2e.backup_store import await_backup, host_address, request_backup
 from tests.e2e.declared import Team, administrator
+from tests.e2e.images import EXTRAS
 from tests.e2e.installation import CHARTS
-from tests.e2e.kube import Failed, Json, Kube, Unsupported, run, wait_for
+from tests.e2e.kube import Failed, Json, Kube, run, wait_for
 from tests.e2e.life import GONE_S, SETTLED_S, Life, reason_in
 from tests.e2e.pod_webhook import ACCOUNT, OPT_OUT, pod_webhook
 from tests.e2e.stepwise import build_parser, operated_namespaces, run_steps
@@ -248,8 +249,6 @@ class Operations:
 
     def refuse_a_backup_of_old_members(self) -> None:
         """A request fails at once if the members have no online backup."""
-        if not self._old_image:
-            raise Unsupported("--old-image names no image of release 0.2.0")
         old = replace(self.life, name="old", image=self._old_image)
         self.kube.apply(self.manifest(old, bootstrap={}))
         old.settle(1)
@@ -274,7 +273,7 @@ STEPS: Final = (
 def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
     parser = build_parser(__doc__)
-    parser.add_argument("--old-image", default="", help="an image of release 0.2.0, loaded into the nodes")
+    parser.add_argument("--old-image", default=EXTRAS["without-backups"], help="of release 0.2.0, on the nodes")
     arguments = parser.parse_args()
     with operated_namespaces(arguments.image) as (life, tenant, _):
         host = host_address(life.kube)

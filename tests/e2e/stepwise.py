@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import re
 import tempfile
 import time
@@ -17,6 +18,7 @@ from tests.e2e.host_operator import HostOperator
 from tests.e2e.installation import OPERATOR_CHART, RELEASE, tell_state
 from tests.e2e.kube import Failed, Kube, Unsupported, run
 from tests.e2e.life import Life
+from tests.support.needs import MUST_RUN
 
 
 def build_parser(description: str) -> argparse.ArgumentParser:
@@ -70,6 +72,8 @@ def run_steps(steps: Mapping[str, Callable[[], None]], only: str, kube: Kube) ->
             step()
         except Unsupported as error:
             verdict = f"not run: {error}"
+            if os.environ.get(MUST_RUN):
+                status = 1
         except (Failed, AssertionError) as error:
             status, verdict = 1, f"FAILED: {error!r}"
             tell_state(kube)

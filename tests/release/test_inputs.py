@@ -9,7 +9,9 @@ import markdown
 import pytest
 import yaml
 
+from charts.generate import VERSION
 from release import files, pages
+from release.images import DOCKERFILES, check
 from release.registry import Registry
 from release.tools import ROOT, ReleaseError
 
@@ -89,3 +91,35 @@ def test_a_broken_link_stops_the_release(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(pages, "ROOT", tmp_path)
     with pytest.raises(ReleaseError, match=r"links to docs/gone\.md#c"):
         PAGES.build_readme()
+
+
+@pytest.mark.parametrize("page", ["CHANGELOG.md", f"docs/releases/{VERSION}.md"])
+def test_a_page_that_calls_the_version_unreleased_stops_it(
+    page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "ROOT", tmp_path)
+    (tmp_path / "docs/releases").mkdir(parents=True)
+    (tmp_path / f"docs/releases/{VERSION}.md").touch()
+    (tmp_path / "CHANGELOG.md").write_text(f"- [99.0.0], not released yet\n- [{VERSION}]\n")
+    PAGES.build_notes()
+    (tmp_path / page).write_text(f"# Title\n\n- [{VERSION}], not released yet\n")
+    with pytest.raises(ReleaseError, match=f"{page} says"):
+        PAGES.build_notes()
+
+
+@pytest.mark.parametrize("name", DOCKERFILES)
+@pytest.mark.parametrize("architecture", ["amd64", "arm64"])
+def test_any_image_that_does_not_start_stops_the_release(
+    name: str, architecture: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    docker = tmp_path / "docker"
+    docker.write_text(f'#!/bin/sh\ncase "$*" in run*-{architecture}*) echo exec format error; exit 1 ;; esac')
+    docker.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(ReleaseError, match=f"emulator for {architecture}"):
+        check(PAGES.registry, name)
+
+
+def test_a_tag_is_published_only_after_the_tests_on_kind() -> None:
+    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yaml").read_text())["jobs"]
+    assert "./.github/workflows/e2e.yaml" in [jobs[each].get("uses") for each in jobs["publish"]["needs"]]

@@ -1,6 +1,6 @@
 """Sessions in a Redis inside the cluster, over TLS: switched to and back under load, with an outage in between.
 
-Needs an image with `redis-server`: SYBLINE_E2E_REDIS_IMAGE names it. Without it there is no such scenario.
+Needs an image with `redis-server`: SYBLINE_E2E_REDIS_IMAGE names it.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from typing import Final
 import grpc
 
 from tests.e2e.certificates import secret
-from tests.e2e.kube import Json, wait_for
+from tests.e2e.kube import Json, Unsupported, wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario, condition_of, reason_in
 from tests.support.certificates import Authority
 from tests.support.client import Client
@@ -28,6 +28,8 @@ _CERTIFICATE_DIRECTORY: Final = "/certificate"
 
 def move_sessions(life: Life) -> None:
     """Ask for Redis before its password exists, then provide it. Go back to the log while Redis is away for good."""
+    if not IMAGE:
+        raise Unsupported("SYBLINE_E2E_REDIS_IMAGE names no image with redis-server")
     authority = Authority()
     host = f"{NAME}.{life.kube.namespace}.svc"
     life.kube.apply(secret(CERTIFICATE, authority, authority.issue(hosts=[host], identity="")))
@@ -188,4 +190,4 @@ def _service() -> Json:
     }
 
 
-SCENARIOS = (Scenario("sessions in Redis, and back", move_sessions),) if IMAGE else ()
+SCENARIOS = (Scenario("sessions in Redis, and back", move_sessions),)
