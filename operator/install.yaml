@@ -1450,7 +1450,8 @@ spec:
                     minLength: 1
                     maxLength: 253
                   resources:
-                    description: Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.
+                    description: Compute resources of the console. Defaults to the members' limits, and requests of 20m CPU
+                      and 64Mi memory.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   oidc:
@@ -4634,9 +4635,9 @@ spec:
           env:
             - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.10.0"}
             - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}
           ports:
             - {name: http, containerPort: 8080, protocol: TCP}
             - {name: grpc-scaler, containerPort: 9090, protocol: TCP}

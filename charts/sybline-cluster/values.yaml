@@ -9,5 +9,5 @@ spec:
   replicas: 3
   storage:
     size: 10Gi
-  resources:
+  resources:           # These defaults yield to your limits, and to a LimitRange. Set one to null to remove it.
     requests: {cpu: 250m, memory: 256Mi}

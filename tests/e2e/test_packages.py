@@ -13,7 +13,8 @@ from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
 from tests.e2e import definitions, prometheus_operator
 from tests.e2e.api_server import cluster
-from tests.e2e.kube import Failed, Json, run
+from tests.e2e.kube import Failed, Json, run, wait_for
+from tests.operator.every_pod import CHART, HIGH_MINIMUM, LIMITS, LOW_RATIO, SMALL_DEFAULTS, build_pods
 from tests.operator.forbidden import FORBIDDEN, Forbidden
 from tests.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render, specs
 
@@ -239,3 +240,54 @@ def test_the_operator_chart_fits_its_defaults_to_the_given_values(part: str, mem
         each: {"cpu": "20m", "memory": memory} for each in ("requests", "limits")
     }
     assert pod["spec"]["affinity"].keys() == {"nodeAffinity", "podAntiAffinity"}
+
+
+@pytest.mark.parametrize(
+    ("ranges", "resources", "operator_values"),
+    [
+        ((), {"limits": LIMITS}, "resources.limits.cpu=1"),
+        ((SMALL_DEFAULTS,), {}, ""),
+        ((HIGH_MINIMUM,), {"limits": LIMITS}, "resources.limits.cpu=1,resources.requests.cpu=300m"),
+        ((LOW_RATIO,), {"limits": LIMITS}, "resources.limits.cpu=100m,resources.limits.memory=256Mi"),
+    ],
+)
+def test_every_pod_is_admitted_under_a_quota_and_a_limit_range(
+    api: KubernetesApi, names: Names, ranges: tuple[Json, ...], resources: Json, operator_values: str
+) -> None:
+    common = {"apiVersion": "v1", "metadata": {"name": "team", "namespace": names.namespace}}
+    hard = {"requests.cpu": "9", "limits.cpu": "9", "requests.memory": "9Gi", "limits.memory": "9Gi"}
+
+    def find_rejection(pod: Json) -> str:
+        containers = [
+            {"name": each["name"], "image": IMAGE, "resources": each["resources"]} for each in pod["containers"]
+        ]
+        try:
+            api.create({**common, "kind": "Pod", "spec": {"containers": containers}}, dry_run=True)
+        except ApiError as error:
+            return str(error)
+        return ""
+
+    for item in ranges:
+        api.create({**common, "kind": "LimitRange", "spec": {"limits": [item]}})
+    api.create({**common, "kind": "ResourceQuota", "spec": {"hard": hard}})
+    large = {"containers": [{"name": "large", "resources": {"limits": {"cpu": "10", "memory": "1Gi"}}}]}
+    wait_for("the quota is enforced", lambda: "exceeded quota" in find_rejection(large), deadline_s=60.0)
+    pods = build_pods(resources, *ranges)
+    pods |= {f"{name} of the chart": pod for name, pod in build_pods(CHART | resources, *ranges).items()}
+    pods["operator"] = render_spec("sybline-operator", "deployment", operator_values)["template"]["spec"]
+    assert {name: why for name, pod in pods.items() if (why := find_rejection(pod))} == {}
+
+
+@pytest.mark.parametrize(("values", "secret"), [("", "orders-admin"), ("spec.adminSecretName=ours", "ours")])
+def test_the_cluster_charts_notes_name_the_administrators_secret(api: KubernetesApi, values: str, secret: str) -> None:
+    notes = run(["helm", "install", "orders", str(generate.CHARTS / "sybline-cluster"), "--dry-run", f"--set={values}"])
+    assert f"the Secret {secret}:" in notes
+    assert f"get secret {secret} " in notes
+
+
+def test_a_second_tool_applies_the_operators_deployment_without_conflicts(names: Names) -> None:
+    spec = render_spec("sybline-operator", "deployment", "") | {"replicas": 0}
+    body = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "twice"}, "spec": spec}
+    for tool in ("helm", "argocd"):
+        apply = ["kubectl", "apply", "--server-side", f"--field-manager={tool}", "-n", names.namespace, "-f", "-"]
+        run(apply, text=yaml.safe_dump(body))

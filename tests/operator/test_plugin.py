@@ -14,6 +14,7 @@ import pytest
 
 from sybline.cli.main import build_parser
 from sybline_operator.json_object import Json
+from sybline_operator.planning.reasons import Refusal
 from sybline_operator.plugin import kubectl, members, placement
 from sybline_operator.plugin.main import split_flags
 from sybline_operator.resource.pod_rules import BROKER
@@ -366,6 +367,15 @@ def test_console_prints_its_address_and_the_login(run: Run, tmp_path: Path) -> N
     assert (done.returncode, done.stderr) == (1, "kubectl sybline: error: lost connection to pod\n")
     (tmp_path / "secret.json").write_text("denied")
     assert run("orders console").stdout.endswith(f"password: {ADMIN_PASSWORD}\n")
+
+
+@pytest.mark.parametrize("reason", [Refusal.CONSOLE_REFUSED, Refusal.CONSOLE_UNAVAILABLE])
+def test_console_says_why_it_waits(run: Run, tmp_path: Path, reason: str) -> None:
+    condition = {"type": "Console", "status": "False", "reason": reason, "message": "must specify limits.cpu"}
+    store_cluster(tmp_path, {"console": {"enabled": True}}, conditions=[condition])
+    done = run("orders console")
+    assert done.stderr.startswith("kubectl sybline: waiting for the console: must specify limits.cpu\n")
+    assert "http://localhost:4711" in done.stdout
 
 
 def test_report_has_no_secret_of_the_spec_and_reads_no_secret_or_message(run: Run, tmp_path: Path) -> None:

@@ -1379,7 +1379,8 @@ spec:
                     minLength: 1
                     maxLength: 253
                   resources:
-                    description: Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.
+                    description: Compute resources of the console. Defaults to the members' limits, and requests of 20m CPU
+                      and 64Mi memory.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   oidc:

@@ -73,9 +73,9 @@ spec:
           env:
             - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: {{ .Values.brokerImage | quote }}}
             - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}
           ports:
             - {name: http, containerPort: 8080, protocol: TCP}
             {{- if (.Values.scaler).enabled }}

@@ -25,6 +25,11 @@ def is_greater(one: str | int, other: str | int) -> bool:
     return bool(parse_quantity(one) > parse_quantity(other))  # type: ignore[no-untyped-call]  # not annotated
 
 
+def multiply(quantity: str, factor: str) -> str:
+    """Return the product of two quantities, or raise ValueError."""
+    return f"{parse_quantity(quantity) * parse_quantity(factor):f}"  # type: ignore[no-untyped-call]  # not annotated
+
+
 def condition_age_s(status: Json, condition: str, value: str, now: str) -> float:
     """Return how many seconds a condition has had a value, or 0 if it is missing or has another value."""
     for reported in status.get("conditions", ()):

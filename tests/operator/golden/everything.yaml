@@ -1092,6 +1092,8 @@ spec:
             port: http
           timeoutSeconds: 3
         resources:
+          limits:
+            memory: 1Gi
           requests:
             cpu: 20m
             memory: 64Mi

@@ -6,6 +6,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, console
 from sybline_operator.manifests.workload import pod_template
 from tests.operator.desired import wanted
+from tests.operator.every_pod import CHART, HIGH_MINIMUM, LIMITS, LOW_RATIO, SMALL_DEFAULTS, build_pods
 
 LIMITED = {"limits": {"memory": "512Mi"}}
 
@@ -42,3 +43,45 @@ def test_members_with_a_node_affinity_still_prefer_separate_nodes() -> None:
 
     assert affinity(nodeAffinity={}) == {**affinity(), "nodeAffinity": {}}
     assert affinity(podAntiAffinity={}) == {"podAntiAffinity": {}}
+
+
+def resources_by_pod(given: Json, *ranges: Json) -> dict[str, Json]:
+    return {name: pod["containers"][0]["resources"] for name, pod in build_pods(given, *ranges).items()}
+
+
+@pytest.mark.parametrize("ranges", [(), (HIGH_MINIMUM,), (LOW_RATIO,)])
+def test_the_members_limits_satisfy_a_quota_for_every_pod(ranges: tuple[Json, ...]) -> None:
+    for name, resources in resources_by_pod({"limits": LIMITS}, *ranges).items():
+        assert resources.get("limits") == LIMITS, name
+
+
+def test_under_small_default_limits_the_chart_gives_the_pods_of_an_empty_spec() -> None:
+    assert resources_by_pod(CHART, SMALL_DEFAULTS) == resources_by_pod({}, SMALL_DEFAULTS)
+
+
+@pytest.mark.parametrize(
+    ("given", "ranges", "requests"),
+    [
+        (CHART, (), {"cpu": "250m", "memory": "256Mi"}),
+        ({**CHART, "limits": LIMITS}, (SMALL_DEFAULTS,), {"cpu": "250m", "memory": "256Mi"}),
+        ({**CHART, "limits": LIMITS}, (LOW_RATIO,), {"memory": "256Mi"}),
+        (CHART, (HIGH_MINIMUM,), {"memory": "256Mi"}),
+        ({"requests": {"cpu": "300m"}}, (SMALL_DEFAULTS,), {"cpu": "300m", "memory": "128Mi"}),
+    ],
+)
+def test_a_request_yields_only_if_it_is_the_charts_and_would_be_rejected(
+    given: Json, ranges: tuple[Json, ...], requests: Json
+) -> None:
+    assert resources_by_pod(given, *ranges)["member"]["requests"] == requests
+
+
+@pytest.mark.parametrize(
+    ("ranges", "expected"),
+    [
+        ((), {"requests": {"cpu": "20m", "memory": "64Mi"}, "limits": LIMITS}),
+        ((HIGH_MINIMUM,), {"requests": {"cpu": "300m", "memory": "64Mi"}, "limits": LIMITS}),
+        ((SMALL_DEFAULTS,), {"requests": {"cpu": "20m", "memory": "64Mi"}}),
+    ],
+)
+def test_the_members_limits_raise_no_request_of_the_console(ranges: tuple[Json, ...], expected: Json) -> None:
+    assert resources_by_pod({"limits": {**LIMITS, "ephemeral-storage": "9Gi"}}, *ranges)["console"] == expected

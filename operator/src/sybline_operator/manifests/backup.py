@@ -7,14 +7,12 @@ from datetime import timedelta
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.manifests.common import (
     DEFAULT_CONTAINER_ANNOTATION,
     Wanted,
     digest,
     metadata,
     pod_metadata,
-    with_default_resources,
 )
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
@@ -25,6 +23,7 @@ from sybline_operator.manifests.configuration import (
     PEER_DIRECTORY,
     SECRET_KEY,
 )
+from sybline_operator.manifests.resources import job_resources
 from sybline_operator.manifests.workload import RESTRICTED, pepper_variables, pod_security, standalone_claim
 from sybline_operator.names import (
     BACKUP_KIND,
@@ -267,13 +266,9 @@ def _s3_container_settings(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
 
 
 def _resources(wanted: Wanted) -> Json:
-    """Return a Job's resources. Their defaults include the members' limits, to satisfy quotas."""
     spec = wanted.spec
     own = spec.job_template.resources or (spec.backup.resources if spec.backup else {})
-    most = spec.resources.get("limits") or {}
-    requests = {**(spec.resources.get("requests") or {}), **_DEFAULT_REQUESTS}
-    fitting = {name: amount for name, amount in requests.items() if not is_greater(amount, most.get(name, amount))}
-    return with_default_resources(own, {**wanted.default_resources(fitting), "limits": most})
+    return job_resources(wanted, own, _DEFAULT_REQUESTS)
 
 
 def _pod_metadata(wanted: Wanted, component: str) -> Json:

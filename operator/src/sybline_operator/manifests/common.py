@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import FIELD_MANAGER, GROUP, KIND, VERSION, Names
 from sybline_operator.resource.metadata import Metadata
@@ -47,46 +46,14 @@ class Wanted:
     definitions: str = ""  # Digest of the file that spec.definitions names; empty if there is none.
     container_limits: tuple[Json, ...] = ()  # The namespace's LimitRange items for containers.
 
-    def default_resources(self, requests: Mapping[str, str]) -> Json:
-        """Return the default requests that the namespace's LimitRanges allow; LimitRange defaults fill the rest."""
-        allowed = {
-            name: amount
-            for name, amount in requests.items()
-            if all(_limit_range_allows(item, name, amount) for item in self.container_limits)
-        }
-        return {"requests": allowed} if allowed else {}
-
     @property
     def image(self) -> str:
         return self.spec.image or self.default_image
 
 
-def with_default_resources(given: Json, defaults: Json) -> Json:
-    """Return a container's resources, with the defaults of each resource that has neither a request nor a limit.
-
-    Kubernetes takes a limit alone for the request too, so a default never exceeds it. `requests: {}` asks for none.
-    """
-    parts = {part: given.get(part) or {} for part in ("requests", "limits")}
-    if given.get("requests") == {} or not all(isinstance(each, dict) for each in parts.values()):
-        return given  # Kubernetes reports a malformed part.
-    named, merged = {*parts["requests"], *parts["limits"]}, dict(given)
-    for part, amounts in defaults.items():
-        if added := {name: amount for name, amount in amounts.items() if name not in named}:
-            merged[part] = parts[part] | added
-    return merged
-
-
 def container_limits_of(ranges: Iterable[Json]) -> tuple[Json, ...]:
     """Return the items of LimitRanges that apply to containers."""
     return tuple(item for each in ranges for item in each["spec"].get("limits") or () if item["type"] == "Container")
-
-
-def _limit_range_allows(item: Json, name: str, request: str) -> bool:
-    """Return whether a LimitRange item admits a request in a container that has the default limit."""
-    least, limit = item.get("min", {}).get(name, 0), item.get("default", {}).get(name, request)
-    return not (
-        is_greater(least, request) or is_greater(request, limit) or name in item.get("maxLimitRequestRatio", {})
-    )
 
 
 def metadata(

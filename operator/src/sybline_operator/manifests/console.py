@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted, metadata, pod_metadata, with_default_resources
+from sybline_operator.manifests.common import Wanted, metadata, pod_metadata
+from sybline_operator.manifests.resources import console_resources
 from sybline_operator.manifests.workload import RESTRICTED, pod_security
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.part import SecretKeyRef
@@ -73,7 +74,7 @@ def _container(wanted: Wanted) -> Json:
         ],
         **_proxy_environment(wanted),
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],
-        "resources": with_default_resources(spec.console.resources, wanted.default_resources(_DEFAULT_REQUESTS)),
+        "resources": console_resources(wanted, _DEFAULT_REQUESTS),
         "startupProbe": _STARTUP_PROBE,
         "readinessProbe": {"httpGet": {"path": "/", "port": "http"}, "timeoutSeconds": 3},
         "securityContext": RESTRICTED,

@@ -18,7 +18,6 @@ from sybline_operator.manifests.common import (
     Wanted,
     digest,
     metadata,
-    with_default_resources,
 )
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
@@ -32,6 +31,7 @@ from sybline_operator.manifests.configuration import (
     settings_requiring_restart,
 )
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, summarise_template
+from sybline_operator.manifests.resources import member_resources
 from sybline_operator.manifests.rest import rest_port
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import (
@@ -188,7 +188,7 @@ def pod_template(wanted: Wanted) -> Json:
     del body["metadata"]["labels"][INSTANCE_LABEL]
     body["metadata"]["annotations"].setdefault(DEFAULT_CONTAINER_ANNOTATION, BROKER)
     broker = body["spec"]["containers"][0]
-    broker["resources"] = with_default_resources(wanted.spec.resources, wanted.default_resources(DEFAULT_REQUESTS))
+    broker["resources"] = member_resources(wanted, DEFAULT_REQUESTS)
     if wanted.spec.scheduling.topology_spread_constraints is None:
         body["spec"]["affinity"] = _anti_affinity(wanted) | wanted.spec.scheduling.affinity
     broker["ports"].append({"name": "rest", "containerPort": rest_port(wanted.spec), "protocol": "TCP"})

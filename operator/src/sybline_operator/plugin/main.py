@@ -46,6 +46,7 @@ _POD_COMMANDS: Final = ("version", "--version", "config", "healthcheck", "log", 
 _LASTING_COMMANDS: Final = ("backup", "bench", "consume", "move", "publish", "request", "top")
 _CONSOLE_PORT: Final = 8080
 _CONSOLE_START_S: Final = 180
+_CONSOLE_OBSTACLES: Final = ("ConsoleRefused", "ConsoleUnavailable")  # Reasons of the condition `Console`.
 _POLL_S: Final = 1.0
 
 
@@ -136,11 +137,19 @@ def _run_in_pod(cluster: Cluster, pod: str, command: str, rest: list[str]) -> in
     return cluster.kubectl.attach(pod, BROKER, words, reads_input=command in ("publish", "request"))
 
 
-def _wait_for_deployment(kubectl: Kubectl, name: str) -> None:
-    """Wait until a Deployment exists and is available. `kubectl wait` would need version 1.31 for the first."""
+def _wait_for_console(cluster: Cluster) -> None:
+    """Wait until its Deployment exists and is available. `kubectl wait` would need version 1.31 for the first.
+
+    The wait goes on after it has printed an obstacle, because that may pass, as when a node is being added.
+    """
+    kubectl, name, printed = cluster.kubectl, cluster.names.console, ""
     ends_s = time.monotonic() + _CONSOLE_START_S
     available = "--output=jsonpath={.status.availableReplicas}"
     while kubectl.run("get", "deployment", name, "--ignore-not-found", available) in ("", "0"):
+        for each in Cluster.find(kubectl, cluster.names.cluster).status.get("conditions", ()):
+            if each["type"] == "Console" and each["reason"] in _CONSOLE_OBSTACLES and each["message"] != printed:
+                printed = each["message"]
+                print(f"kubectl sybline: waiting for the console: {escape_controls(printed)}", file=sys.stderr)
         if time.monotonic() >= ends_s:
             raise PluginError(f"the Deployment {name} is not available after {_CONSOLE_START_S} s; see `status`")
         time.sleep(_POLL_S)
@@ -167,7 +176,7 @@ def _forward_console(cluster: Cluster, tunnel: Tunnel, port: int) -> int:
     if not spec.get("console", {}).get("enabled"):
         raise PluginError(f"the console of {names.cluster} is off: set spec.console.enabled to true")
     user, password = _read_login(cluster, tunnel)
-    _wait_for_deployment(kubectl, names.console)
+    _wait_for_console(cluster)
     command = kubectl.command("port-forward", f"service/{names.console}", f"{port}:http")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:  # noqa: S603 - the user's own kubectl
         assert process.stdout is not None

@@ -46,7 +46,10 @@ class Console(SchemaModel):
         "if tls.clientAuth is Required.",
         "",
     )
-    resources: Json = field("Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.", {})
+    resources: Json = field(
+        "Compute resources of the console. Defaults to the members' limits, and requests of 20m CPU and 64Mi memory.",
+        {},
+    )
     oidc: ConsoleOidc | None = field("Single sign-on with the provider in spec.oidc.", None)
     ingress: ConsoleIngress = field(
         "An Ingress for browsers outside of the cluster.", ConsoleIngress(), stored_default={}
