@@ -488,6 +488,9 @@ class CommandLog:
             return self._use_job_history(caller, queue)
         if self._machine.version >= SetJobDefaults.since and rng.random() < 0.1:
             defaults = SetJobDefaults(caller, queue, enabled=rng.random() < 0.7)
+            if self._machine.version >= SetJobDefaults.fields_since["limits"] and rng.random() < 0.5:
+                own = rng.choice(((), (("max_attempts", 2), ("rate_limit", 5)), (("group_max_unacked", 2),)))
+                defaults = SetJobDefaults(caller, queue, True, limits=own, keeps_limits=rng.random() < 0.3)
             return AddDeadLetterQueue(caller, queue) if rng.random() < 0.2 else defaults
         if self._machine.version >= ChangeQueue.since and rng.random() < 0.5:
             return self._use_keys_and_group_limits(caller, queue)

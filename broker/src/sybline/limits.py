@@ -104,6 +104,7 @@ JOB_FIGURES_LISTED_MAX: Final = 500
 COUNTED_VALUE_BYTES_MAX: Final = 1 * KIB  # The longest value that is counted, and the longest job name or id.
 NACK_ERROR_BYTES_MAX: Final = 512  # The error text of a nack or reject is cut to this size.
 ALL_ERRORS_BYTES_MAX: Final = 16 * MIB  # The memory for the error texts of all queues (N-10).
+QUEUE_ORDER_MAX: Final = 100  # The queues that a worker may put in order.
 JOB_ATTEMPTS: Final = 5  # These four are the job defaults. They are rules of the state machine.
 JOB_GROUP_UNACKED: Final = 10_000
 JOB_DEAD_LETTERS: Final = 100_000

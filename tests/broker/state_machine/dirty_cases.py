@@ -48,6 +48,13 @@ def job_defaults_are_turned_on_and_off(log):
 
 
 @case
+def job_limits_are_set_and_removed(log):
+    log.queue("q")
+    for own in ((("rate_limit", 5),), ()):
+        log.do(c.SetJobDefaults(log.root, "q", enabled=True, limits=own))
+
+
+@case
 def job_history_is_merged(log):
     log.queue("q")
     log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))

@@ -25,7 +25,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import ERROR_QUEUE
+from sybline.amqp_codec.extensions import ERROR_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.service.activity import ChannelInfo, ChannelMode
@@ -33,6 +33,7 @@ from sybline.service.amqp_model import exchanges
 from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
 from sybline.service.amqp_model.names import strip_line_breaks
 from sybline.service.amqp_model.queues import QueueMethods
+from sybline.service.validation import check_queue_order
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.versions import ERROR_TEXTS
 
@@ -91,7 +92,7 @@ class AmqpChannel:
         """Return the channel's details for connection listings."""
         own = self.consumers
         mode: ChannelMode = "confirm" if self._has_confirms else "" if self._transaction is None else "transaction"
-        limit, unconfirmed = own.shared_prefetch.limit, self._published - self._confirmed
+        limit, unconfirmed = own.shared_prefetch.limit or 0, self._published - self._confirmed
         return ChannelInfo(self.number, own.prefetch, limit, mode, len(own.active), len(own.tags.unacked), unconfirmed)
 
     # --- frames ---
@@ -132,6 +133,8 @@ class AmqpChannel:
             self._ack_or_nack("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
         elif isinstance(method, methods.QueueDeclare) and method.queue == ERROR_QUEUE:
             self._set_error_text(method)
+        elif isinstance(method, methods.QueueDeclare) and method.queue == SLOTS_QUEUE:
+            self._set_slots(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())
@@ -293,6 +296,19 @@ class AmqpChannel:
         owner.set_error_text(position, error)
         if not method.no_wait:
             self._client.send(self.number, methods.QueueDeclareOk(ERROR_QUEUE, 0, 0))
+
+    def _set_slots(self, method: methods.QueueDeclare) -> None:
+        """Set the prefetch of the whole channel. Unlike basic.qos, this can set 0, and an order of queues (T-14)."""
+        slots, order = method.arguments.get("slots"), method.arguments.get("order", [])
+        if not (isinstance(slots, int) and slots >= 0):
+            raise precondition_failed(f"{SLOTS_QUEUE} needs the argument slots, an integer of 0 or more")
+        if not (isinstance(order, list) and all(isinstance(each, str) for each in order)):
+            raise precondition_failed(f"the argument order of {SLOTS_QUEUE} must be an array of queue names")
+        check_queue_order(order)
+        shared = self.consumers.shared_prefetch
+        shared.set_slots(int(slots), order, shared.revision + 1)
+        if not method.no_wait:
+            self._client.send(self.number, methods.QueueDeclareOk(SLOTS_QUEUE, 0, 0))
 
     async def _ack_or_nack_after_publishes(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         await self._order.wait_for_publishes()

@@ -6,7 +6,13 @@ from typing import Any, Final
 from sybline import limits
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import JOB_HISTORY_CAPABILITY, JOBS_CAPABILITY, KEY_EXPIRY_CAPABILITY
+from sybline.amqp_codec.extensions import (
+    JOB_HISTORY_CAPABILITY,
+    JOB_LIMITS_CAPABILITY,
+    JOBS_CAPABILITY,
+    KEY_EXPIRY_CAPABILITY,
+    SLOTS_CAPABILITY,
+)
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
 from sybline.amqp_codec.properties import ORIGIN_HEADER
@@ -31,6 +37,8 @@ _CAPABILITIES: Final = (
     "authentication_failure_close",
     "per_consumer_qos",
     "direct_reply_to",
+    SLOTS_CAPABILITY,
+    JOB_LIMITS_CAPABILITY,
 )
 # Every member reports these for each of its connections every few seconds, so they are few and short.
 _LISTED_PROPERTIES: Final = ("connection_name", "product", "version", "platform")

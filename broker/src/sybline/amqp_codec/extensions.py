@@ -16,6 +16,11 @@ JOB_HISTORY_ARGUMENT: Final = "x-sybline-job-history"  # With the job defaults: 
 KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The cluster reads the header `x-unique-expires`.
 # Of a passive queue.declare, whose count then includes delayed messages. A member of 0.8.0 ignores it.
 COUNT_DELAYED_ARGUMENT: Final = "x-sybline-count-delayed"
+SLOTS_CAPABILITY: Final = "sybline.slots"  # The member knows the next name.
+SLOTS_QUEUE: Final = "amq.sybline.slots"  # Declaring it sets the `slots` of a channel, and the `order` of its queues.
+JOB_LIMITS_CAPABILITY: Final = "sybline.job-limits"  # The member applies the next two arguments, or rejects them.
+JOB_LIMITS_ARGUMENT: Final = "x-sybline-job-limits"  # With the job defaults: a table of the application's limits.
+KEEP_LIMITS_ARGUMENT: Final = "x-sybline-keep-limits"  # They apply only to a queue that has never had any.
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

@@ -191,6 +191,16 @@ class Consumer:
         """Return how many messages this consumer has leased or requested."""
         return self.unacked + self._reserved
 
+    def count_expected_messages(self) -> int:
+        """Return how many messages this consumer is about to lease, if it gets shared credit."""
+        if self._pause or self.is_withheld or not (self._is_leasing and self.uses_leases):
+            return 0
+        if self._machine().active_consumer(self.key) not in (None, self.holder.consumer):
+            return 0
+        # Once an ack is committed, a limit on unacked messages lets the next one through.
+        expected = self._multiplexer.scheduler.count_leasable(self.key) + self.unsettled_ranges
+        return max(0, min(expected, self.credit - self._reserved))
+
     def _free_shared_credit(self) -> None:
         if self._shared is not None:
             self._shared.on_credit_freed()
@@ -410,6 +420,7 @@ class Consumer:
                 done = settlements.popleft()
                 self.settled_tag = done.tag
                 self.unsettled_ranges -= done.ranges
+            self._free_shared_credit()
         elif isinstance(outcome, NoLeader | Overloaded) and self._may_retry(settlement):
             asyncio.get_running_loop().call_later(RETRY_S, self._submit, settlement, command, weight)
             return

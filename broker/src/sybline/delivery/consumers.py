@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Final, TypeVar
+from weakref import WeakValueDictionary
 
 from sybline import limits
 from sybline.auth.tokens import hash_token, new_consumer_id, new_token
@@ -19,6 +20,7 @@ from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.cutting import split_by_consumers, split_by_keys
 from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcome
 from sybline.delivery.resumption import ConsumerResumeState
+from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.queue_options.advice import is_near_timeout
 from sybline.replication.interface import ReplicatedLog
@@ -59,6 +61,7 @@ class Consumers:
         self._subscribing: set[bytes] = set()  # Open consumers whose Subscribe has no outcome yet.
         self._connected: set[bytes] = set()  # The sessions of connections, those being opened included.
         self._suspended: dict[bytes, float] = {}  # When each consumer closed whose leases wait for its client (T-12).
+        self._slots: WeakValueDictionary[tuple[str, str], SharedCredit] = WeakValueDictionary()
         self.resumes = 0
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
@@ -125,6 +128,12 @@ class Consumers:
             self._multiplexer.jobs.on_resume(consumer.key, former, consumer.holder.consumer)
             undo.pop_all()
         return None
+
+    def join_slots(self, consumer: Consumer, name: str) -> SharedCredit:
+        """Have a consumer share its credit with those of its user that give the same name (T-14)."""
+        shared = self._slots.setdefault((consumer.login.principal, name), SharedCredit())
+        consumer.share_credit(shared)
+        return shared
 
     async def require_timeouts(self) -> None:
         """Wait until the cluster supports a consumer's own timeout.

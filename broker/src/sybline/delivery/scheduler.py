@@ -127,6 +127,14 @@ class LeaseScheduler:
         demand = self._demands.get(queue)
         return 0 if demand is None else demand.takers.count
 
+    def count_leasable(self, queue: QueueKey) -> int:
+        """Return how many messages a queue may deliver now, beyond those that this member has asked for."""
+        demand, machine = self._demands.get(queue), self._machine()
+        supply = machine.lease_scheduling_info(queue)
+        if demand is None or supply is None or supply.ready <= demand.requested:
+            return 0
+        return min(supply.ready - demand.requested, self._flow_control_allowance(demand, machine))
+
     def is_stalled(self, queue: QueueKey) -> bool:
         """Return whether all local consumers of a queue are waiting for messages that the next flush would lease."""
         demand = self._demands.get(queue)

@@ -28,6 +28,7 @@ from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
     read_flow_keys,
 )
+from sybline.queue_options.job_limits import LIMITS_TOO_NEW, read_job_limits
 from sybline.queue_options.rates import RATE_PREFIXES, Rate
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
@@ -54,6 +55,7 @@ from sybline.state_machine.declared.stored_options import (
     QueueConfig,
     StoredOptions,
 )
+from sybline.state_machine.queues.job_defaults import replaces_limits
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
@@ -204,13 +206,22 @@ class QueueDeclarations:
         if isinstance(reply := await self._propose(AddDeadLetterQueue(self._caller, name)), Rejected):
             raise rejection_error(reply)
 
-    async def set_job_defaults(self, name: str, *, enabled: bool, history_ms: int | None = None) -> AnyReply:
+    async def set_job_defaults(
+        self,
+        name: str,
+        *,
+        enabled: bool,
+        history_ms: int | None = None,
+        job_limits: object = None,
+        keeps_limits: bool = False,
+    ) -> AnyReply:
         """Turn the job defaults of a queue on or off (Q-10). The reply may be a rejection.
 
         Workers ask for them at each start, so that needs no permission and no log entry once a queue has them.
 
         Raises:
-            InvalidOption: `history_ms`, their value for `job_history_ms`, is out of range.
+            InvalidOption: `history_ms`, their value for `job_history_ms`, is out of range, or `job_limits` are
+                invalid or too new for the cluster.
         """
         check_queue_name(name, field="name", dead_letter=enabled)
         queue = self._find_queue(name)
@@ -219,7 +230,12 @@ class QueueDeclarations:
         is_too_early = self._machine().version < versions.JOB_HISTORY  # The other defaults must still apply.
         if is_too_early or is_overridden or (queue and queue.default_history_ms == history_ms):
             history_ms = None
-        is_as_wanted = enabled and history_ms is None
+        wanted = None if job_limits is None else read_job_limits(job_limits)
+        if not replaces_limits(queue.job_limits if queue else None, wanted, keeps=keeps_limits):
+            wanted, keeps_limits = None, False
+        elif self._machine().version < versions.JOB_LIMITS:
+            raise InvalidOption("job_limits", LIMITS_TOO_NEW)
+        is_as_wanted = enabled and history_ms is None and wanted is None
         if (
             is_as_wanted
             and queue
@@ -227,7 +243,7 @@ class QueueDeclarations:
             and (queue.dead_letters or queue.options.routes_dead_letters)
         ):
             return Done(changed=False)
-        return await self._propose(SetJobDefaults(self._caller, name, enabled, history_ms))
+        return await self._propose(SetJobDefaults(self._caller, name, enabled, history_ms, wanted, keeps_limits))
 
     def _build_merged_change(self, queue: QueueStats, options: QueueOptions) -> ConfigureQueue:
         """Return a command that sets all of the queue's options. It is rejected if they change concurrently."""

@@ -171,6 +171,14 @@ def check_subscription(name: str) -> None:
     _check_byte_length(name, "subscription", "subscription", limits.SUBSCRIPTION_BYTES_MAX)
 
 
+def check_queue_order(order: Sequence[str]) -> None:
+    """Check the queues that get a worker's free slots first."""
+    if len(order) > limits.QUEUE_ORDER_MAX:
+        raise invalid("order", "order lists {} queues; the limit is {}", len(order), limits.QUEUE_ORDER_MAX)
+    for name in order:
+        check_queue_name(name, field="order")
+
+
 def check_password(password: str, *, what: str, field: str) -> None:
     """Check that a password is neither empty nor too long. `what` names it in the error message."""
     if not password:

@@ -143,6 +143,7 @@ SCHEDULE_CLAIMS: Final = 9  # A scheduler can claim an occurrence, and a schedul
 MAILBOX_PATTERNS: Final = 9  # In a role, `*.NAME.pidbox` allows the queues of Celery's remote control.
 
 # --- release 0.10.0 ---
+JOB_LIMITS: Final = 10  # The job defaults include the limits that an application sets in its code.
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
 
 

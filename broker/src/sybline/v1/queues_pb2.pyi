@@ -91,10 +91,12 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ..., job_defaults: _Optional[_Union[JobDefaults, _Mapping]] = ..., delayed_exchange: _Optional[str] = ...) -> None: ...
 
 class JobDefaults(_message.Message):
-    __slots__ = ("dead_letter_queue",)
+    __slots__ = ("dead_letter_queue", "limits")
     DEAD_LETTER_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    LIMITS_FIELD_NUMBER: _ClassVar[int]
     dead_letter_queue: bool
-    def __init__(self, dead_letter_queue: _Optional[bool] = ...) -> None: ...
+    limits: QueueOptions
+    def __init__(self, dead_letter_queue: _Optional[bool] = ..., limits: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class FlowStatus(_message.Message):
     __slots__ = ("held_by", "backlog", "paused_ms", "warnings", "groups_held_by", "group_exceptions", "paused_groups", "group_paused_ms")
@@ -524,18 +526,22 @@ class DefineQueueResponse(_message.Message):
     def __init__(self, queue: _Optional[_Union[Queue, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ConfigureQueueRequest(_message.Message):
-    __slots__ = ("name", "options", "dead_letters", "job_defaults", "default_job_history_ms")
+    __slots__ = ("name", "options", "dead_letters", "job_defaults", "default_job_history_ms", "job_limits", "keep_job_limits")
     NAME_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     JOB_DEFAULTS_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_JOB_HISTORY_MS_FIELD_NUMBER: _ClassVar[int]
+    JOB_LIMITS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_JOB_LIMITS_FIELD_NUMBER: _ClassVar[int]
     name: str
     options: QueueOptions
     dead_letters: bool
     job_defaults: bool
     default_job_history_ms: int
-    def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., job_defaults: _Optional[bool] = ..., default_job_history_ms: _Optional[int] = ...) -> None: ...
+    job_limits: QueueOptions
+    keep_job_limits: bool
+    def __init__(self, name: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., dead_letters: _Optional[bool] = ..., job_defaults: _Optional[bool] = ..., default_job_history_ms: _Optional[int] = ..., job_limits: _Optional[_Union[QueueOptions, _Mapping]] = ..., keep_job_limits: _Optional[bool] = ...) -> None: ...
 
 class ConfigureQueueResponse(_message.Message):
     __slots__ = ("queue", "warnings")

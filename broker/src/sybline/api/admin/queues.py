@@ -208,8 +208,9 @@ class QueueAdministration:
         """Change the specified options of a queue, and keep the others (Q-9)."""
         check_queue_name(request.name, field="name")
         requested = read_requested_options(request.options)
-        if request.HasField("default_job_history_ms") and not request.job_defaults:
-            raise invalid("default_job_history_ms", "default_job_history_ms needs job_defaults to be true")
+        for field in ("default_job_history_ms", "job_limits"):
+            if request.HasField(field) and not request.job_defaults:
+                raise invalid(field, f"{field} needs job_defaults to be true")
         if request.dead_letters or request.HasField("job_defaults"):
             if requested.specified() or call.staged is not None:
                 raise invalid("options", "dead_letters and job_defaults cannot be used with options, or in a batch")
@@ -223,6 +224,9 @@ class QueueAdministration:
         queue, warnings = self._describe_queue(call, request.name), self._list_option_warnings(call, request.name)
         if requested.paused is False and (source := queue.option_sources.get("paused")):
             warnings.append(f"it is still paused by its {source}; remove the key paused there")
+        for name, value in QueueOptions.from_proto(queue.job_defaults.limits).specified().items():
+            if value and getattr(requested, name) == 0 and getattr(queue.effective_options, name) == value:
+                warnings.append(f"the {name} of the application's code applies now; to lift it, set a high value")
         return pb.ConfigureQueueResponse(queue=queue, warnings=warnings).SerializeToString()
 
     async def _configure_additions(self, call: Call, request: pb.ConfigureQueueRequest) -> bytes:
@@ -232,9 +236,14 @@ class QueueAdministration:
                 await self._declarations(call).add_dead_letter_queue(request.name)
         if request.HasField("job_defaults"):
             history_ms = request.default_job_history_ms if request.HasField("default_job_history_ms") else None
+            wanted = read_requested_options(request.job_limits).specified() if request.HasField("job_limits") else None
             with translate_option_errors():
                 reply = await self._declarations(call).set_job_defaults(
-                    request.name, enabled=request.job_defaults, history_ms=history_ms
+                    request.name,
+                    enabled=request.job_defaults,
+                    history_ms=history_ms,
+                    job_limits=wanted,
+                    keeps_limits=request.keep_job_limits,
                 )
             if isinstance(reply, Rejected):
                 raise rejection_error(reply)
@@ -314,6 +323,10 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
     limits, options = _options_to_proto_fields(stats.declared.own)
     policy, operator_policy = stats.policies
     is_overridden = any(stats.policies) or stats.has_job_defaults
+    job_defaults = {
+        "dead_letter_queue": stats.has_default_dead_letter_queue,
+        "limits": dict(stats.job_limits or ()) or None,
+    }
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
@@ -323,7 +336,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
         effective_options=_options_to_proto_fields(stats.effective_options)[1] if is_overridden else None,
-        job_defaults={"dead_letter_queue": stats.has_default_dead_letter_queue} if stats.has_job_defaults else None,
+        job_defaults=job_defaults if stats.has_job_defaults else None,
         definition=definition_to_proto_fields(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,

@@ -17,6 +17,7 @@ from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.consume_request import (
     CREDIT_MAX,
     check_consumer_timeout,
+    check_slots,
     encode_session_id,
     note_ack_errors,
     parse_request,
@@ -32,6 +33,7 @@ from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import set_outcome
 from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.rows import Rows
+from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.named_reader import OffsetStoringReader
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
@@ -71,6 +73,7 @@ class ConsumeStream:
         self._call = call
         self._long_calls = services.long_calls
         self._is_resumable = False
+        self._slots: SharedCredit | None = None
         self._session: pb.ConsumerSession | None = None  # Until the first response has carried it.
         self._try_write = get_nonblocking_writer(call.context)
         self._work: Callable[[], Awaitable[None]] | None = None  # What the writer must do before anything else.
@@ -252,6 +255,8 @@ class ConsumeStream:
             raise invalid("credit", text, prefetch, CREDIT_MAX)
         if credit_bytes and consumer.credit_bytes is None:
             raise invalid("credit_bytes", "byte credit can be granted only if the first request granted some")
+        if request.HasField("slots"):
+            self._set_slots(request.slots)
         if request.done_errors:
             note_ack_errors(request, consumer, self._api_context.machine())
         if messages:
@@ -268,6 +273,12 @@ class ConsumeStream:
             consumer.add_credit(credit, credit_bytes)
         if request.keepalive:
             self._respond_to_keepalive()
+
+    def _set_slots(self, given: pb.Slots) -> None:
+        check_slots(given)
+        self._slots = self._slots or self._consumers.join_slots(self._consumer, given.name)
+        self._slots.set_slots(given.count, given.order, given.revision)
+        self._consumer.set_withheld(given.withheld)
 
     # --- responses ---
     def _respond_to_keepalive(self) -> None:

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.resumption import ConsumerResumeState, NackedStreamMessage
-from sybline.service.validation import check_known_fields, invalid
+from sybline.service.validation import check_known_fields, check_queue_order, invalid
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Nack, NackWithError, PositionRange, Reject, RejectWithError
 from sybline.state_machine.reads.state import StateReads
@@ -132,6 +132,13 @@ def check_consumer_timeout(timeout_ms: int) -> None:
     if not least <= timeout_ms <= most:
         text = "consumer_timeout_ms must be from {} to {}, not {}"
         raise invalid("consumer_timeout_ms", text, least, most, timeout_ms)
+
+
+def check_slots(slots: pb.Slots) -> None:
+    """Raise CallError if the slots of a request are invalid."""
+    if not (slots.revision and 0 < len(slots.name.encode()) <= limits.SUBSCRIPTION_BYTES_MAX):
+        raise invalid("slots", "slots need a revision, and a name of 1 to {} bytes", limits.SUBSCRIPTION_BYTES_MAX)
+    check_queue_order(slots.order)
 
 
 def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> ConsumerResumeState:

@@ -152,6 +152,8 @@ def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str
             now, before = (_format_option_value(each, options) for options in (effective, own))
             is_default = each.name in QueueOptions.from_proto(queue.definition.defaults).limits()
             origin = "its default" if is_default else "the queue's own"
+            if source == "job defaults" and queue.job_defaults.limits.HasField(each.name):
+                now += ", from the application's code"
             yield f"  {each.flags[0].removeprefix('--')}", f"{now} ({origin}: {before})"
 
 

@@ -26,20 +26,24 @@ export function sourceTable() {
   function draw(queue) {
     const { policy, operator_policy: operator, options, effective_options: effective, option_sources: sources } = queue;
     section.hidden = !(policy || operator || queue.job_defaults);
-    const state = JSON.stringify([policy, operator, options, effective]);
+    const state = JSON.stringify([policy, operator, options, effective, queue.job_defaults]);
     if (!effective || state === drawn) return;
     drawn = state;
     const names = { policy, "operator policy": operator },
       own = describeOptions(ownOptions(queue));
     const applied = Object.entries(names).flatMap(([kind, name]) => (name ? `${kind} ${name}` : []));
     put(matching, h("a", { href: link("policies") }, applied.join(", ")));
+    const describeSource = (name) =>
+      sources[name] === "job defaults" && name in (queue.job_defaults.limits ?? {})
+        ? "the application's code"
+        : `${sources[name]} ${names[sources[name]] ?? ""}`.trim();
     const drawRow = ([name, label, text], i) =>
       (name in sources || name in effective) &&
       h(
         "tr",
         h("td", label),
         h("td.text", text),
-        h("td.text", name in sources ? `${sources[name]} ${names[sources[name]] ?? ""}`.trim() : "the queue"),
+        h("td.text", name in sources ? describeSource(name) : "the queue"),
         h("td.text", name in sources ? own[i][2] : "–"),
       );
     put(rows, describeOptions(effective).map(drawRow));

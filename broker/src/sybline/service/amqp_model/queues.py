@@ -10,6 +10,8 @@ from sybline.amqp_codec.extensions import (
     FREE_KEY_ARGUMENT,
     JOB_DEFAULTS_ARGUMENT,
     JOB_HISTORY_ARGUMENT,
+    JOB_LIMITS_ARGUMENT,
+    KEEP_LIMITS_ARGUMENT,
 )
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
@@ -141,7 +143,13 @@ class QueueMethods:
         elif method.arguments.get(JOB_DEFAULTS_ARGUMENT):
             history_ms = method.arguments.get(JOB_HISTORY_ARGUMENT)
             with translate_argument_errors(client.describe("queue", name)):
-                reply = await client.queue_declarations().set_job_defaults(name, enabled=True, history_ms=history_ms)
+                reply = await client.queue_declarations().set_job_defaults(
+                    name,
+                    enabled=True,
+                    history_ms=history_ms,
+                    job_limits=method.arguments.get(JOB_LIMITS_ARGUMENT),
+                    keeps_limits=bool(method.arguments.get(KEEP_LIMITS_ARGUMENT)),
+                )
             if isinstance(reply, Rejected):
                 raise client.error(reply)
         if method.passive and FREE_KEY_ARGUMENT in method.arguments:

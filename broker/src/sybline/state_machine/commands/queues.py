@@ -3,6 +3,7 @@
 from typing import ClassVar, Literal, TypeAlias
 
 from sybline.queue_options import BY_NAME
+from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
@@ -18,6 +19,7 @@ from sybline.state_machine.versions import (
     GROUP_LIMITS,
     JOB_DEFAULTS,
     JOB_HISTORY,
+    JOB_LIMITS,
     KEYS_FREED_BEFORE_RESULTS,
     RESCHEDULING,
     SCHEDULES,
@@ -200,8 +202,10 @@ class SetJobDefaults(Command, frozen=True, tag=201):
     queue: str
     enabled: bool
     history_ms: int | None = None  # Their value for `job_history_ms`. None keeps it.
+    limits: JobLimits | None = None  # Those of the application. None keeps them.
+    keeps_limits: bool = False  # `limits` apply only to a queue that has never had any.
     since = JOB_DEFAULTS
-    fields_since: ClassVar = {"history_ms": JOB_HISTORY}
+    fields_since: ClassVar = {"history_ms": JOB_HISTORY, "limits": JOB_LIMITS, "keeps_limits": JOB_LIMITS}
 
 
 class ChangeQueue(Command, frozen=True, tag=27):

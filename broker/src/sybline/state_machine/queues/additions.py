@@ -5,6 +5,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.queue_options.job_limits import read_job_limits
 from sybline.state_machine.commands import AddDeadLetterQueue, Caller, SetJobDefaults
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
@@ -57,7 +58,11 @@ def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -
         return queue
     lacks_target = command.enabled and not queue.has_dead_letter_target
     history_ms = queue.default_history_ms if command.history_ms is None else command.history_ms
-    if (queue.has_job_defaults, queue.default_history_ms) == (command.enabled, history_ms) and not lacks_target:
+    if command.limits and read_job_limits(dict(command.limits)) != command.limits:
+        raise ValueError(f"no member would propose the limits {command.limits}")
+    is_replaced = job_defaults.replaces_limits(queue.job_limits, command.limits, keeps=command.keeps_limits)
+    is_same = (queue.has_job_defaults, queue.default_history_ms) == (command.enabled, history_ms)
+    if is_same and not (lacks_target or is_replaced):
         return Done(changed=False)
     is_missing = lacks_target and job_defaults.find_dead_letter_queue(state, queue) is None
     if is_missing and (rejected := _check_creation(state, command.caller, queue)) is not None:
@@ -69,6 +74,8 @@ def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -
         queue.mark_dirty()
         queue.has_job_defaults = command.enabled
         queue.default_history_ms = history_ms if command.enabled else 0
+        if is_replaced or not command.enabled:
+            queue.job_limits = command.limits if command.enabled else None
         options.redefine_queue(state, queue, options.upgrade_declaration(state, queue.declared), command.caller)
         return Done()
 

@@ -1,16 +1,23 @@
 """The job defaults: a dead-letter queue, an attempt limit, fair groups and job figures, unless set otherwise (Q-10).
 
 Like a policy, they change only a queue's effective options. So no declaration, file or resource conflicts with them.
+They include the limits that the application sets in its code (Q-21, ADR-0069).
 """
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec import structs
 
 from sybline import limits
+from sybline.queue_options.flow_keys import merge_stricter_limits
+from sybline.queue_options.job_limits import JobLimits
+from sybline.queue_options.rates import RATE_OPTIONS, RATE_PREFIXES
+from sybline.state_machine.declared.consumer_timeout import resolve_timeout_ms
+from sybline.state_machine.declared.queue_definition import derive_options
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.policies import PolicyMatch
 
 SOURCE: Final = "job defaults"
 
@@ -32,7 +39,40 @@ def fill_in(state: State, queue: Queue, options: StoredOptions) -> StoredOptions
     features = structs.replace(features, job_history_ms=features.job_history_ms or queue.default_history_ms)
     slots = features.group_max_unacked or limits.JOB_GROUP_UNACKED
     figures = features.job_figures or "always"
-    return StoredOptions(config, structs.replace(features, group_max_unacked=slots, job_figures=figures))
+    features = structs.replace(features, group_max_unacked=slots, job_figures=figures)
+    if chosen := _choose_limits(queue):
+        attempts = chosen.pop("max_attempts", None)
+        if attempts is not None and (config.dead_letter or features.routes_dead_letters):
+            config = structs.replace(config, retry_limit=attempts or -1)
+        features = structs.replace(features, **chosen)
+    return StoredOptions(config, features)
+
+
+def _choose_limits(queue: Queue) -> dict[str, Any]:
+    """Return the application's limits that neither the queue nor its policy sets, capped by the operator policy."""
+    if not queue.job_limits:
+        return {}
+    definition, policy = structs.replace(queue.declared.definition, defaults=()), queue.policies.policy
+    stated = derive_options(definition, PolicyMatch(policy).definition())
+    stated["consumer_timeout_ms"] = resolve_timeout_ms(
+        stated["consumer_timeout_ms"], definition.arguments, policy.definition if policy else ""
+    )
+    chosen = {name: value for name, value in queue.job_limits if not stated[name]}
+    for prefix in RATE_PREFIXES:  # A period or a burst belongs to its own rate.
+        limit, period, burst = (prefix + name for name in RATE_OPTIONS)
+        if chosen.get(limit):
+            chosen |= {name: stated[name] or chosen.get(name, 0) for name in (period, burst)}
+        else:
+            chosen = {name: value for name, value in chosen.items() if name not in (limit, period, burst)}
+    capped = merge_stricter_limits(chosen, queue.policies.operator_flow_options())
+    most = derive_options(definition, queue.policies.definition())["max_attempts"]
+    capped["max_attempts"] = min(filter(None, (chosen.get("max_attempts"), most)), default=0)
+    return {name: capped.get(name, value) for name, value in chosen.items()}
+
+
+def replaces_limits(current: JobLimits | None, given: JobLimits | None, *, keeps: bool) -> bool:
+    """Return whether a worker's request changes the limits of a queue; see `SetJobDefaults`."""
+    return given is not None and given != (current or ()) and not (keeps and current is not None)
 
 
 def link_dead_letter_queue(state: State, queue: Queue, *, is_used: bool) -> None:

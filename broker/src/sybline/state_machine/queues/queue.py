@@ -10,6 +10,7 @@ from itertools import chain
 from msgspec import Struct, structs
 
 from sybline import limits
+from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, Paged
 from sybline.state_machine.commands import HistoryGap
@@ -88,6 +89,7 @@ class Queue(QueueMessages):
         "found_keys",
         "has_job_defaults",
         "is_plain",
+        "job_limits",
         "key",
         "keys",
         "keys_kept_from",
@@ -126,6 +128,7 @@ class Queue(QueueMessages):
         self.policies = NO_MATCH
         self.has_job_defaults = False  # See `job_defaults.py`.
         self.default_history_ms = 0  # The `job_history_ms` of its job defaults.
+        self.job_limits: JobLimits | None = None  # They are empty, and not None, once a deployment has removed them.
         self.coverage: HistoryCoverage | None = None  # Only the stream with a job history has it.
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.is_stream:

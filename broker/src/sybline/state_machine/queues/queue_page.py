@@ -4,6 +4,7 @@ from typing import Any, ClassVar, TypeAlias
 
 from msgspec import Raw, msgpack, to_builtins
 
+from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
@@ -97,6 +98,7 @@ class QueuePage(Stored, frozen=True):
     default_history_ms: int = 0
     coverage: HistoryCoverage | None = None
     suspects: tuple[_PageNumbers, ...] = ()
+    job_limits: JobLimits | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -118,6 +120,7 @@ class QueuePage(Stored, frozen=True):
         "error_trimming": versions.ERROR_BUDGET,
         **dict.fromkeys(("default_history_ms", "coverage"), versions.JOB_HISTORY),
         "has_job_defaults": versions.JOB_DEFAULTS,
+        "job_limits": versions.JOB_LIMITS,
     }
 
 
@@ -174,6 +177,7 @@ class PagedQueue(Queue):
             has_job_defaults=self.has_job_defaults,
             default_history_ms=self.default_history_ms,
             coverage=self.coverage,
+            job_limits=self.job_limits,
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
@@ -196,7 +200,7 @@ class PagedQueue(Queue):
         queue = cls(saved.number, saved.name, _decode_declared(saved), saved.dead_letter_of, saved.vhost)
         queue.config, queue.surplus, queue.deleted = saved.config, saved.surplus, saved.deleted
         queue.set_options(saved.features)
-        queue.has_job_defaults = saved.has_job_defaults
+        queue.has_job_defaults, queue.job_limits = saved.has_job_defaults, saved.job_limits
         queue.default_history_ms, queue.coverage = saved.default_history_ms, saved.coverage
         if saved.policies is not None:
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
@@ -330,6 +334,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.turns is None else queue.turns.dump(expand)),
         *filter(None, (queue.deleted, queue.has_job_defaults, queue.delays_for)),
         *filter(None, (queue.default_history_ms, queue.coverage)),
+        *(() if queue.job_limits is None else (queue.job_limits,)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
         *(map(expand, queue.suspects.tables) if queue.suspects else ()),

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
@@ -77,6 +78,7 @@ class QueueStats(Struct, frozen=True):
     policies: PolicyMatch = NO_MATCH
     has_job_defaults: bool = False
     default_history_ms: int = 0
+    job_limits: JobLimits | None = None
     retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
     delays_for: str = ""  # For a holding queue, its delayed exchange.
     stream: StreamStats | None = None
@@ -211,6 +213,7 @@ def _stats(queue: Queue) -> QueueStats:
         excluded_bytes=queue.excluded_bytes,
         has_job_defaults=queue.has_job_defaults,
         default_history_ms=queue.default_history_ms,
+        job_limits=queue.job_limits,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,
         retained=queue.retained,
