@@ -4,7 +4,7 @@
 both transports; `links.py` has what differs between those.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
@@ -31,7 +31,13 @@ def __getattr__(name: str) -> Any:
     return getattr(import_module(_MODULES[name]), name)
 
 
-def setup(app: Any, *, history: "str | timedelta | int | None" = None) -> None:
+def setup(
+    app: Any,
+    *,
+    history: "str | timedelta | int | None" = None,
+    queues: Mapping[str, Mapping[str, object]] | None = None,
+    queue_order: Sequence[str] | None = None,
+) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
     Call it right after creating the application. It neither loads the settings nor connects.
@@ -39,18 +45,28 @@ def setup(app: Any, *, history: "str | timedelta | int | None" = None) -> None:
     Args:
         app: The application.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
+        queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
+            queues, and removes those that are no longer given.
+        queue_order: A worker's free slot goes to the first of these queues that has a task which may run. Its other
+            queues come last, and take turns.
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
-        ValueError: `history` is no such duration.
+        ValueError: `history` is no such duration, or `queues` or `queue_order` has a wrong name or value.
     """
     from sybline.celery.application.installation import set_up
+    from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
     from sybline.jobs.support import read_history_ms
 
-    history_ms = read_history_ms(history)
+    for_workers = {  # Only a worker's main process reads these, so they need not be pickled.
+        "sybline_history_ms": read_history_ms(history),
+        "sybline_queue_limits": None if queues is None else read_queue_limits(queues),
+        "sybline_queue_order": None if queue_order is None else read_queue_order(queue_order),
+    }
     set_up(app)
-    if history_ms is not None:
-        app.sybline_history_ms = history_ms  # Only a worker's main process reads it, so it need not be pickled.
+    for name, value in for_workers.items():
+        if value is not None:
+            setattr(app, name, value)
 
 
 @contextmanager

@@ -1,12 +1,13 @@
 """What `setup` needs from a kombu channel, for each transport. Only that of `sybline://` imports gRPC."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
+from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
@@ -21,8 +22,16 @@ class BrokerLink(Protocol):
     def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
         """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
 
-    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
-        """Give a queue the job defaults, or raise one of the transport's channel errors."""
+    def set_job_defaults(
+        self, channel: Any, queue: str, history_ms: int | None, request: LimitsRequest | None = None
+    ) -> None:
+        """Give a queue the job defaults, or raise UnsupportedBrokerError or one of the transport's channel errors."""
+
+    def has_slots(self, channel: Any) -> bool:
+        """Return whether the broker supports `set_slots`."""
+
+    def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
+        """Limit the unacked tasks of all consumers of a channel, without waiting. Call this before they start."""
 
     def set_error_text(self, message: Any, error: str) -> None:
         """Set the error text for the ack or reject that follows, without waiting."""
@@ -70,9 +79,18 @@ class AmqpLink:
             handlers.discard(on_return)
         raise InconsistencyError(NO_QUEUE_TEXT)
 
-    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
-        arguments = job_defaults_arguments(queue, history_ms, channel.connection.server_properties)
+    def set_job_defaults(
+        self, channel: Any, queue: str, history_ms: int | None, request: LimitsRequest | None = None
+    ) -> None:
+        arguments = job_defaults_arguments(queue, history_ms, channel.connection.server_properties, request)
         channel.queue_declare(queue, passive=True, arguments=arguments)
+
+    def has_slots(self, channel: Any) -> bool:
+        return bool(channel.connection.server_properties["capabilities"].get(extensions.SLOTS_CAPABILITY))
+
+    def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
+        arguments = {"slots": count, "order": list(order)}
+        channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, nowait=True, arguments=arguments)
 
     def set_error_text(self, message: Any, error: str) -> None:
         arguments = extensions.error_arguments(message.delivery_tag, error)

@@ -174,6 +174,12 @@ DRAIN_EVENTS: Final = Patch(
     "drain_events",
     "If a greenlet's ack notices a lost connection first, kombu reconnects silently, without any consumer.",
 )
+CONSUME: Final = Patch(
+    "worker",
+    "kombu:Consumer",
+    "consume",
+    "No hook runs between the declaration of an added queue and its first task, or once all consumers have started.",
+)
 FRAME_WRITER: Final = Patch(
     "worker",
     "amqp:Connection",

@@ -53,6 +53,8 @@ class ConsumeStream:
         self._closing = closing
         self.prefetch = prefetch
         self.granted = prefetch  # Total credit granted so far.
+        self.slots: pb.Slots | None = None  # Those that it shares with other streams.
+        self._sent_slots: pb.Slots | None = None
         self._counts_bytes = counts_bytes
         self.acked_bytes = 0  # since the last request
         self._acked_messages = 0
@@ -143,19 +145,29 @@ class ConsumeStream:
             is_last = self._closing.is_set() or self._is_replaced or (self.is_ending.is_set() and not self.unacked)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
-            if messages or credit or is_keepalive or is_awaited:
+            slots = self._take_changed_slots()
+            if messages or credit or is_keepalive or is_awaited or slots:
                 self.requests += 1
                 self.granted += credit
                 if messages:
                     self._record_sent_acks(Acks(self.requests, lists, delays_ms, errors))
                 request = _encode_acks(lists, delays_ms, errors, credit=credit, keepalive=is_keepalive)
                 request.awaits_answer = is_awaited or (self.has_groups and messages > 0)
+                if slots:
+                    request.slots.CopyFrom(slots)
                 if self._counts_bytes:
                     request.credit_bytes, self.acked_bytes = self.acked_bytes, 0
                 await call.write(request)
             if is_last and not self.unsent:  # Otherwise more acks came during the write.
                 await call.done_writing()
                 return
+
+    def _take_changed_slots(self) -> pb.Slots | None:
+        slots, is_withheld = self.slots, not self.prefetch  # Credit cannot be taken back.
+        if slots is None or (slots is self._sent_slots and slots.withheld == is_withheld):
+            return None
+        slots.withheld, self._sent_slots = is_withheld, slots
+        return slots
 
     def _record_sent_acks(self, acks: Acks) -> None:
         self._unconfirmed.append(acks)

@@ -28,6 +28,7 @@ from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
 from sybline.client.retries import PAUSE_S
+from sybline.client.slots import OpenCall, SharedSlots
 from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
@@ -82,6 +83,7 @@ class Subscription:
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self.backoff = Backoff(connection, queue)
         self._prefetch = Prefetch(prefetch)
+        self._slots: SharedSlots | None = None
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
         self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
@@ -93,6 +95,11 @@ class Subscription:
         self._error: BaseException | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._task: asyncio.Task[None] | None = None
+
+    def share_slots(self, slots: SharedSlots) -> None:
+        """Share a worker's slots with other subscriptions. Call this before `begin`."""
+        self._slots = slots
+        slots.add(self)
 
     def begin(self) -> None:
         """Start the background task that keeps a consume RPC open, unless it was started or the consumer stopped."""
@@ -241,6 +248,8 @@ class Subscription:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
         self._abandon_resume(self._resumable)
+        if self._slots is not None:
+            self._slots.remove(self)
 
     # --- streams ---
     async def _run(self) -> None:
@@ -343,6 +352,7 @@ class Subscription:
             consumer_timeout_ms=self._options.timeout_ms,
             stream=self.cursor.options_for_next_rpc(),
             resume=None if former is None else former.begin_resume(self.cursor.next_offset),
+            slots=None if self._slots is None else self._slots.opening,
         )
         try:
             with self._connection.members.using(session.channel, partial(self._move, stream, call)):
@@ -425,6 +435,8 @@ class Subscription:
             response, bodies, start, _ = _BODIES.decode(raw)
             if is_first:
                 self._begin_session(stream, response.session, former)
+                if self._slots is not None:
+                    self._slots.on_open(self, OpenCall(stream, session.channel, partial(self._move, stream, call)))
                 is_first = False
             if stream.is_ending.is_set():  # A resume or the close requeues what a silent member delivers late.
                 stream.note_response(response)

@@ -3,7 +3,7 @@
 import logging
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -34,8 +34,9 @@ from sybline.dramatiq.headers import (
     remaining_age_ms,
     running_message,
 )
-from sybline.dramatiq.middleware import JobMiddleware
+from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
 from sybline.jobs.options import JobOptions, holds_key, without_key
+from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
 from sybline.jobs.support import (
     UnsupportedBrokerError,
     check_amqp_server,
@@ -66,6 +67,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         confirm_delivery: Whether a send waits until its message is stored.
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
+        queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
+            queues, and removes those that are no longer given.
     """
 
     def __init__(
@@ -74,9 +77,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         confirm_delivery: bool = True,
         send_exceptions: bool = True,
         history: str | timedelta | int | None = None,
+        queues: Mapping[str, Mapping[str, object]] | None = None,
         **options: Any,
     ) -> None:
         self._history_ms = read_history_ms(history)
+        self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
         self.send_exceptions = send_exceptions
         self._job_options: dict[str, JobOptions] = {}
@@ -140,6 +145,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             args = args[0], publish.delay_ms
         elif signal == "nack":
             self._free_key_before_result(args[0])
+        elif signal == "worker_boot":
+            for name in sorted(self._limits.by_queue.keys() - self.get_declared_queues()):
+                log.warning("SyblineBroker has limits for the queue %s, but no actor uses it", name)
         super().emit_before(signal, *args, **kwargs)
 
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
@@ -198,16 +206,26 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             each.client_properties = {"connection_name": name, **(each.client_properties or {})}
 
     def _set_job_defaults(self, queue: str) -> None:
+        # A program that only moves messages is no deployment.
+        request = self._limits.request_for(queue) if is_worker_consumer.get() else None
         try:
-            arguments = job_defaults_arguments(queue, self._history_ms, self.connection._impl.server_properties)
+            arguments = job_defaults_arguments(
+                queue, self._history_ms, self.connection._impl.server_properties, request
+            )
             self.channel.queue_declare(queue, passive=True, arguments=arguments)
-        except ChannelClosedByBroker as error:
+        except (ChannelClosedByBroker, UnsupportedBrokerError) as error:
+            if request is not None and request.limits:  # dramatiq logs this, and tries again after a few seconds.
+                raise ConnectionClosed(explain_missing_limits(queue, error)) from None
+            if isinstance(error, UnsupportedBrokerError):
+                raise
             vhost = self.connection._impl.params.virtual_host
             log.warning("%s", explain_missing_defaults(queue, vhost, error, self._history_ms))
         except AMQPConnectionError as error:
             raise ConnectionClosed(error) from None
         finally:
             del self.connection  # Nothing in this thread would send its heartbeats.
+        if request is not None:
+            self._limits.note_deployed(queue)
 
 
 def _publish_with_headers(

@@ -11,9 +11,14 @@ from sybline.amqp_codec.extensions import (
     JOB_DEFAULTS_ARGUMENT,
     JOB_HISTORY_ARGUMENT,
     JOB_HISTORY_CAPABILITY,
+    JOB_LIMITS_ARGUMENT,
+    JOB_LIMITS_CAPABILITY,
     JOBS_CAPABILITY,
+    KEEP_LIMITS_ARGUMENT,
 )
+from sybline.jobs.queue_limits import LimitsRequest
 from sybline.queue_options import BY_NAME
+from sybline.queue_options.job_limits import LIMITS_TOO_NEW
 from sybline.util.durations import write_duration
 
 TOO_OLD: Final = "this application needs Sybline 0.8.0 or later on all members; see `sybline members list`"
@@ -46,11 +51,22 @@ def read_history_ms(history: object) -> int | None:
     return history_ms
 
 
-def job_defaults_arguments(queue: str, history_ms: int | None, properties: Mapping[str, Any]) -> dict[str, object]:
-    """Return the arguments of the passive declaration that asks for the job defaults, given the server's properties."""
+def job_defaults_arguments(
+    queue: str, history_ms: int | None, properties: Mapping[str, Any], request: LimitsRequest | None = None
+) -> dict[str, object]:
+    """Return the arguments of the passive declaration that asks for the job defaults, given the server's properties.
+
+    Raises:
+        UnsupportedBrokerError: the member would ignore the limits.
+    """
     if history_ms and not properties["capabilities"].get(JOB_HISTORY_CAPABILITY):
         warn_of_missing_history(queue)
-    return {JOB_DEFAULTS_ARGUMENT: True} | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
+    arguments: dict[str, object] = {JOB_DEFAULTS_ARGUMENT: True}
+    if request is not None:
+        if request.limits and not properties["capabilities"].get(JOB_LIMITS_CAPABILITY):
+            raise UnsupportedBrokerError(LIMITS_TOO_NEW)
+        arguments |= {JOB_LIMITS_ARGUMENT: dict(request.limits), KEEP_LIMITS_ARGUMENT: request.keeps}
+    return arguments | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
 
 
 def warn_of_missing_history(queue: str) -> None:

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from celery import bootsteps
@@ -11,20 +12,20 @@ from kombu.message import Message
 
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
-from sybline.celery.application.defaults import CELERY_MULTIPLIER
+from sybline.celery.application.job_queues import JobQueues, is_temporary
 from sybline.celery.application.requests import JobRequest, current_consumer
+from sybline.celery.application.slots import Slots, reduces_prefetch
 from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
-from sybline.jobs.support import explain_missing_defaults
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)
 
 
-class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
-    """Checks the broker and prepares the queues, each time that a worker has connected."""
+class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
+    """Checks the broker and counts the slots, each time that a worker has connected."""
 
     requires = ("celery.worker.consumer.tasks:Tasks",)
 
@@ -36,28 +37,19 @@ class JobQueues(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not
     def start(self, consumer: Any) -> None:
         if (link := link_of(consumer.connection)) is not None:
             link.check_broker(consumer.connection.default_channel)
-        for queue in consumer.task_consumer.queues:
-            _prepare_queue(consumer, queue)
+        consumer.slots = Slots(consumer)
+        patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if isinstance(link, AmqpLink) and consumer.hub is None:
             _report_lost_connection(consumer.connection)
 
+    def stop(self, consumer: Any) -> None:
+        consumer.job_queues.withheld.clear()
 
-def _is_temporary(queue: Any) -> bool:
-    return bool(queue.auto_delete or queue.exclusive)
 
-
-def _prepare_queue(consumer: Any, queue: Any) -> None:
-    connection = consumer.connection
-    if (link := link_of(connection)) is None or _is_temporary(queue):  # Each could leave a dead-letter queue behind.
-        return
-    history_ms = getattr(consumer.app, "sybline_history_ms", None)
-    with connection.channel() as channel:  # An error closes it.
-        try:
-            link.set_job_defaults(channel, queue.name, history_ms)
-        except connection.connection_errors:
-            raise
-        except connection.channel_errors as error:
-            log.warning("%s", explain_missing_defaults(queue.name, connection.virtual_host or "", error, history_ms))
+def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
+    consumer.job_queues.prepare_new()
+    with consumer.slots.withheld():
+        consume(*values, **options)
 
 
 def _report_lost_connection(connection: Any) -> None:
@@ -77,8 +69,9 @@ class JobConsumer(StoppingConsumer):
 
     app: Any
     conninfo: Any
+    initial_prefetch_count: int
     prefetch_multiplier: int
-    qos: Any
+    slots: Slots
     task_buckets: dict[str, Any]
 
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
@@ -87,7 +80,7 @@ class JobConsumer(StoppingConsumer):
         self.keepalive = Keepalive(self.acks)
         self._unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
-        self._added_prefetch = 0
+        self.job_queues = JobQueues(self, options["app"])
         # The loop itself runs the task, or waits for a free greenlet.
         if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
             on_task_request = self.keepalive.active()(on_task_request)
@@ -95,7 +88,11 @@ class JobConsumer(StoppingConsumer):
 
     # --- connections and queues ---
     def connect(self) -> Any:
-        self._queues_by_tag, self._added_prefetch = {}, 0
+        self._queues_by_tag = {}
+        if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
+            self.initial_prefetch_count = (
+                self.max_prefetch_count
+            )  # The command `autoscale` leaves the pool's size here.
         self._unknown_tasks.held.clear()
         return self._inherited.connect()
 
@@ -105,9 +102,9 @@ class JobConsumer(StoppingConsumer):
             self.keepalive.watch(connection.connection)
         return connection
 
-    def add_task_queue(self, queue: str, *values: Any, **options: Any) -> None:
-        self._inherited.add_task_queue(queue, *values, **options)
-        _prepare_queue(self, self.app.amqp.queues[queue])
+    def cancel_task_queue(self, queue: str) -> None:
+        self.job_queues.withheld.pop(queue, None)
+        self._inherited.cancel_task_queue(queue)
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
         handle = super().create_task_handler(*values, **options)
@@ -124,7 +121,7 @@ class JobConsumer(StoppingConsumer):
         if self.link is not None and tag not in self._queues_by_tag:
             tags = self.task_consumer._active_tags
             for queue in self.task_consumer.queues:
-                self._queues_by_tag[tags.get(queue.name)] = "" if _is_temporary(queue) else queue.name
+                self._queues_by_tag[tags.get(queue.name)] = "" if is_temporary(queue) else queue.name
         return self._queues_by_tag.get(tag, "")
 
     def update_strategies(self) -> None:
@@ -171,14 +168,9 @@ class JobConsumer(StoppingConsumer):
         self.adjust_prefetch()
 
     def adjust_prefetch(self) -> None:
-        """Free the slots of the tasks that only wait in this worker, up to Celery's default prefetch."""
-        if self.prefetch_multiplier != 1:
-            return
+        """Free the slots of the tasks that only wait in this worker."""
         limited = sum(len(bucket.contents) for bucket in self.task_buckets.values() if bucket)
-        wanted = min(limited + len(self._unknown_tasks.held), (CELERY_MULTIPLIER - 1) * self.max_prefetch_count)
-        before, missing = self.qos.value, wanted - self._added_prefetch
-        change = self.qos.increment_eventually if missing > 0 else self.qos.decrement_eventually
-        self._added_prefetch += change(abs(missing)) - before
+        self.slots.set_waiting(limited + len(self._unknown_tasks.held))
 
     # --- messages that cannot run ---
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:

@@ -10,6 +10,7 @@ from sybline.celery import patches
 from sybline.celery.application import defaults, result_keys
 from sybline.celery.application.calls import wrap_calls
 from sybline.celery.application.eta_events import report_etas
+from sybline.celery.application.job_queues import warn_of_unknown_queues
 from sybline.celery.application.sending import extend_sending, has_setup
 from sybline.celery.application.task_options import options_of
 from sybline.celery.events import EventBatching
@@ -54,7 +55,7 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     """Checks and extends a starting worker, and logs the settings that void a guarantee."""
 
     def __init__(self, worker: Any, **options: Any) -> None:
-        from sybline.celery.application.consuming import JobConsumer, JobQueues  # A sender needs neither.
+        from sybline.celery.application.consuming import JobConnection, JobConsumer  # A sender needs neither.
 
         super().__init__(worker, **options)
         patches.check("worker")
@@ -66,9 +67,10 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         report_etas(worker.app)
         worker.prefetch_multiplier = defaults.choose_multiplier(worker, options.get("prefetch_multiplier"))
         worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
-        worker.app.steps["consumer"].add(JobQueues)
+        worker.app.steps["consumer"].add(JobConnection)
 
     def create(self, worker: Any) -> None:
+        warn_of_unknown_queues(worker.app)
         for text in defaults.list_voided_guarantees(worker):
             log.warning("A setting overrides sybline.celery.setup: %s", text)
 

@@ -2,7 +2,7 @@
 
 import itertools
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from time import monotonic, sleep
@@ -22,10 +22,11 @@ from sybline.celery.transport.fetching import FetchedMessage, fetch
 from sybline.celery.transport.leases import Lease, Subscription
 from sybline.celery.transport.routing import binding_of
 from sybline.celery.transport.sharing import SharedBroker
-from sybline.client.blocking import BlockingBroker, BlockingMessage
+from sybline.client.blocking import BlockingBroker, BlockingConsumer, BlockingMessage
 from sybline.client.consumer import PREFETCH_MAX
 from sybline.client.errors import BrokerError, UnavailableError
 from sybline.client.queue_info import QueueInfo
+from sybline.client.slots import SharedSlots
 
 _GET_S: Final = 1.0  # Interval at which `basic_get` checks whether another consumer took the message.
 _RECREATE_S: Final = 1.0  # The pause between two attempts to recreate a queue.
@@ -44,6 +45,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         self._shared: SharedBroker = connection.shared
         self._declared: Declarations = connection.declarations
         self._prefetch = PREFETCH_MAX
+        self._slots: SharedSlots | None = None
         self._by_tag: dict[str, Subscription] = {}
         self._delete_on_cancel: dict[str, str] = {}  # by tag: auto-delete queues that the cluster does not delete
         self._getters: dict[str, Subscription] = {}  # of `basic_get`, by queue
@@ -153,6 +155,12 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         for subscription in list(self._by_tag.values()):
             subscription.consumer.set_prefetch(self._prefetch)
 
+    def set_slots(self, count: int, order: Sequence[str]) -> None:
+        """Limit the unacked messages of all consumers that start after the first call."""
+        self._slots = self._slots or SharedSlots()
+        names = [self._cluster_queue_name(queue) for queue in order]
+        self._shared.client._loop.call(partial(self._slots.change, count, names))
+
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **_: Any
     ) -> None:
@@ -179,15 +187,20 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
                 self.basic_ack(message.delivery_tag)
             callback(message)
 
-        subscription = self._subscribe(declared.name, self._prefetch, info)
+        consume = partial(self._open_consumer, declared.name, slots=None if no_ack else self._slots)
+        subscription = self._subscribe(declared.name, consume(self._prefetch), info)
         self._by_tag[consumer_tag] = subscription
         if declared.holds_results:
             results.register_consumer(subscription)
         if declared.is_auto_delete and not info.options.auto_delete:
             self._delete_on_cancel[consumer_tag] = queue
-        self._shared.inbox.receive(subscription, deliver, partial(self._recreate_lost_queue, queue, subscription))
+        self._shared.inbox.receive(
+            subscription, deliver, partial(self._recreate_lost_queue, queue, subscription, consume)
+        )
 
-    def _recreate_lost_queue(self, queue: str, subscription: Subscription, error: BrokerError) -> None:
+    def _recreate_lost_queue(
+        self, queue: str, subscription: Subscription, consume: Callable[[int], BlockingConsumer], error: BrokerError
+    ) -> None:
         """Recreate a temporary queue that was deleted while its consumer was cut off, and consume from it again.
 
         Celery answers any consumer's failure by restarting all of them, which would requeue its running tasks.
@@ -204,13 +217,19 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
                 sleep(_RECREATE_S)
             else:
                 log.warning("The queue %s was lost with its messages, and has been recreated", declared.name)
-                subscription.replace_consumer(self._shared.client.consume(declared.name, prefetch=self._prefetch))
+                subscription.replace_consumer(consume(self._prefetch))
                 return
         raise error
 
-    def _subscribe(self, name: str, prefetch: int, info: QueueInfo) -> Subscription:
+    def _open_consumer(self, name: str, prefetch: int, slots: SharedSlots | None = None) -> BlockingConsumer:
         worker = self.connection.client.transport_options.get("client_properties", {}).get("connection_name", "")
-        consumer = self._shared.client.consume(name, prefetch=prefetch, client_name=worker)
+        client = self._shared.client
+        consumer = client._async_broker.consume(name, prefetch=prefetch, client_name=worker)
+        if slots is not None:
+            client._loop.call(partial(consumer.subscription.share_slots, slots))
+        return BlockingConsumer(client._loop, consumer, client)
+
+    def _subscribe(self, name: str, consumer: BlockingConsumer, info: QueueInfo) -> Subscription:
         subscription = Subscription(
             name,
             consumer,
@@ -257,7 +276,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
                 return None
             getter = self._getters.get(name)
             if getter is None or not getter.resume():
-                getter = self._getters[name] = self._subscribe(name, 1, info)
+                getter = self._getters[name] = self._subscribe(name, self._open_consumer(name, 1), info)
             ends_s = monotonic() + self.connection.timeout_s
             try:
                 while True:

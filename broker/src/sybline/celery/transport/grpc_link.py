@@ -1,17 +1,20 @@
 """What `setup` needs from a channel of the transport `sybline://`; see `links.py`."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
 from sybline.client.declarations import JOBS_SINCE
+from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
+from sybline.queue_options.job_limits import LIMITS_TOO_NEW
 from sybline.v1 import admin_pb2, queues_pb2
 
 # State versions.
 _FREES_KEYS_SINCE: Final = 9
 _EXPIRES_KEYS_SINCE: Final = 10
+_SLOTS_AND_LIMITS_SINCE: Final = 10
 
 
 class GrpcLink:
@@ -37,12 +40,28 @@ class GrpcLink:
         send()
         return bool(publisher.duplicates > before)
 
-    def set_job_defaults(self, channel: Any, queue: str, history_ms: int | None) -> None:
+    def set_job_defaults(
+        self, channel: Any, queue: str, history_ms: int | None, request: LimitsRequest | None = None
+    ) -> None:
+        change = queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True, default_job_history_ms=history_ms)
+        if request is not None:
+            if request.limits and not self.has_slots(channel):
+                raise UnsupportedBrokerError(LIMITS_TOO_NEW)
+            change.MergeFrom(
+                queues_pb2.ConfigureQueueRequest(job_limits=dict(request.limits), keep_job_limits=request.keeps)
+            )
         with channel.connection.shared.use_client() as broker:
-            request = queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True, default_job_history_ms=history_ms)
-            options = call(broker, "Queues.ConfigureQueue", request).queue.effective_options
+            options = call(broker, "Queues.ConfigureQueue", change).queue.effective_options
         if history_ms and not options.job_history_ms:
             warn_of_missing_history(queue)
+
+    def has_slots(self, channel: Any) -> bool:
+        with channel.connection.shared.use_client() as broker:
+            settings = call(broker, "ListSettings", admin_pb2.ListSettingsRequest())
+        return bool(settings.state_version >= _SLOTS_AND_LIMITS_SINCE)
+
+    def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
+        channel.set_slots(count, order)
 
     def set_error_text(self, message: Any, error: str) -> None:
         if isinstance(lease := message.channel.unacked.get(message.delivery_tag), Lease):

@@ -1,0 +1,70 @@
+"""Gives each queue of a worker the job defaults and the application's limits, before its first task (ADR-0069)."""
+
+import logging
+from typing import Any, Final
+
+from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits
+from sybline.jobs.support import UnsupportedBrokerError, explain_missing_defaults
+
+RETRY_S: Final = 10.0
+log = logging.getLogger(__name__)
+
+
+def is_temporary(queue: Any) -> bool:
+    """Return whether a queue gets no job defaults, because it could leave a dead-letter queue behind."""
+    return bool(queue.auto_delete or queue.exclusive)
+
+
+class JobQueues:
+    """The queues of one `JobConsumer`."""
+
+    def __init__(self, consumer: Any, app: Any) -> None:
+        self._consumer = consumer
+        self._history_ms = getattr(app, "sybline_history_ms", None)
+        self._limits = WorkerLimits(getattr(app, "sybline_queue_limits", {}))
+        self.withheld: dict[str, Any] = {}  # The queues of this connection whose limits could not be applied.
+
+    def prepare_new(self) -> None:
+        """Prepare the queues that are not consumed yet, and set aside those that would lack their limits."""
+        consumer, tasks = self._consumer, self._consumer.task_consumer
+        for queue in [each for each in tasks.queues if not tasks.consuming_from(each)]:
+            if problem := self._prepare(queue):
+                log.error("%s", explain_missing_limits(queue.name, problem))
+                tasks.cancel_by_queue(queue.name)
+                self.withheld[queue.name] = queue
+                consumer.timer.call_after(RETRY_S, consumer.call_soon, (self._retry, queue.name, queue))
+
+    def _retry(self, name: str, queue: object) -> None:
+        if self.withheld.get(name) is queue:
+            del self.withheld[name]
+            self._consumer.add_task_queue(name)
+
+    def _prepare(self, queue: Any) -> str:
+        """Return why a queue must not be consumed, or ""."""
+        connection, link, request = self._consumer.connection, self._consumer.link, self._limits.request_for(queue.name)
+        if link is None:
+            return ""
+        if is_temporary(queue):
+            return "an auto-delete or exclusive queue cannot have them" if request.limits else ""
+        with connection.channel() as channel:  # An error closes it.
+            try:
+                link.set_job_defaults(channel, queue.name, self._history_ms, request)
+            except connection.connection_errors:
+                raise
+            except (UnsupportedBrokerError, *connection.channel_errors) as error:
+                if request.limits:
+                    return str(error)
+                vhost = connection.virtual_host or ""
+                log.warning("%s", explain_missing_defaults(queue.name, vhost, error, self._history_ms))
+        self._limits.note_deployed(queue.name)
+        return ""
+
+
+def warn_of_unknown_queues(app: Any) -> None:
+    """Log the names in `setup` that look misspelled. Only a call can name a queue in any other way."""
+    known = {*app.amqp.queues, *(str(getattr(task, "queue", "")) for task in app.tasks.values())}
+    for name in dict.fromkeys([*getattr(app, "sybline_queue_limits", ()), *getattr(app, "sybline_queue_order", ())]):
+        if name not in known and repr(name) not in repr(app.conf.task_routes):
+            log.warning(
+                "sybline.celery.setup names the queue %s, but neither this worker, a task nor a route does", name
+            )

@@ -1,0 +1,47 @@
+"""An application with three queues. The file `setup.json` has the options of its deployment."""
+
+import json
+import os
+import time
+from pathlib import Path
+
+from celery import Celery, signals
+from job_notes import note
+from kombu import Queue
+
+import sybline.celery
+from sybline.celery.application import job_queues
+
+app = Celery("shop", broker=os.environ["BROKER_URL"])
+sybline.celery.setup(app, **json.loads(Path("setup.json").read_text()))
+ARGUMENTS = {"x-queue-type": "quorum"} if "QUORUM" in os.environ else None
+app.conf.update(
+    task_default_queue="jobs",
+    task_queues=[Queue(name, routing_key=name, queue_arguments=ARGUMENTS) for name in ("jobs", "mail", "urgent")],
+    worker_proc_alive_timeout=60,
+)
+job_queues.RETRY_S = 0.5
+
+
+@signals.worker_ready.connect
+def on_ready(**_):
+    note("ready")
+
+
+@app.task
+def job(name, gate="."):
+    note("start", name, started := time.monotonic())
+    time.sleep(0.02)
+    while not Path(gate).exists():
+        time.sleep(0.05)
+    note("end", name, started, time.monotonic())
+
+
+@app.task(rate_limit="1/h")
+def limited():
+    pass
+
+
+def send(*queues, **arguments):
+    for queue in queues:
+        job.apply_async([queue], arguments, queue=queue)
