@@ -29,7 +29,7 @@ import uvloop
 
 from sybline.cli.arguments import integer_parser, seconds
 from tests.bench import machine
-from tests.bench.peers import fleet, network_disk, page, plans, table
+from tests.bench.peers import celery_tasks, fleet, network_disk, page, plans, table
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.redis_node import RedisNode
 from tests.bench.peers.scenarios import Scenario, Setup, tell
@@ -196,7 +196,9 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         await hold(make(), setup, has_tls=plans.scenarios_of(plan, name, 1)[0].has_tls)
     command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
-    where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}."
+    where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}"
+    runs = f"{max(part.series for part in plan)} runs of {arguments.seconds or celery_tasks.MEASURE_S:g} s"
+    where += f", in {runs}." if plans.is_only_celery(plan) else "."
     run = Run(setup, is_slow=is_slow)
     try:
         async with asyncio.timeout(60 * arguments.minutes):
@@ -211,7 +213,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")
-    if arguments.docs:
+    if arguments.docs and not run.failures:  # Otherwise the pages would claim runs that did not happen.
         page.update_docs(ROOT, where, rows, results)
     return run.failures
 
@@ -232,10 +234,10 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument(
-        "--seconds", type=seconds, help="of each measurement (default: 2 for Celery, 3 for a fleet, else 1)"
+        "--seconds", type=seconds, help="of each measurement (default: 10 for Celery, 3 for a fleet, else 1)"
     )
     parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), help="runs of each measurement")
-    parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=90, help="time limit (default: 90)")
+    parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=180, help="time limit (default: 180)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
     parser.add_argument("--docs", action="store_true", help="replace the measured tables of README and manual")

@@ -4,6 +4,7 @@ import json
 import os
 import struct
 import time
+from collections.abc import Callable
 from pathlib import Path
 from timeit import timeit
 from typing import Any
@@ -62,12 +63,20 @@ def produce() -> None:
             result.get()
 
 
-def fill(calls: int, group_size: int, task_s: float) -> None:
-    """Send single tasks and then a group, and store how long each call took."""
+def time_calls(call: Callable[[], object], seconds: float) -> list[float]:
+    """Call at least once, and until the time is over. Return how long each call took."""
+    times, ends_s = [], time.monotonic() + seconds
+    while not times or time.monotonic() < ends_s:
+        times.append(timeit(call, "gc.enable()", number=1))
+    return times
+
+
+def fill(seconds: float, group_size: int, task_s: float) -> None:
+    """Send single tasks and then groups, each for some seconds, and store how long each call took."""
     task.delay(TEXT, task_s)  # It connects.
-    times = [timeit(lambda: task.delay(TEXT, task_s), "gc.enable()", number=1) for _ in range(calls)]
-    times.append(timeit(lambda: group(task.s(TEXT, task_s) for _ in range(group_size))(), "gc.enable()", number=1))
-    TIMES.write_text(json.dumps(times))
+    calls_s = time_calls(lambda: task.delay(TEXT, task_s), seconds)
+    groups_s = time_calls(lambda: group(task.s(TEXT, task_s) for _ in range(group_size))(), seconds)
+    TIMES.write_text(json.dumps([calls_s, groups_s]))
     say_ready()
     time.sleep(3_600)
 

@@ -17,7 +17,7 @@ LOG = "celery.log"
 _PRELOADED = """
     celery.app.amqp celery.app.control celery.apps.worker celery.backends.rpc celery.bin.celery celery.events.state
     celery.concurrency.prefork celery.worker.components celery.worker.consumer celery.worker.strategy
-    kombu.transport.pyamqp kombu.transport.redis sybline.client.broker
+    celery.backends.redis kombu.transport.pyamqp kombu.transport.redis sybline.client.broker
 """
 _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([__name__, *_PRELOADED.split()])

@@ -4,10 +4,10 @@ import asyncio
 import itertools
 import json
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
-from statistics import median
+from statistics import mean, median
 
 import sybline
 from tests.bench.peers.brokers import Broker
@@ -16,16 +16,18 @@ from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.sybline import SyblineMembers
 from tests.bench.peers.table import Row
 from tests.support.processes import cpu_s
+from tests.support.redis_server import RedisServer
 from tests.support.waiting import wait_for
 
-TABLE, COST = "Celery", "Cost per task"
+MAIN, TABLE, COST = "Celery", "Further Celery loads", "Cost per task"
 PRODUCERS, WORKERS, CHILDREN = 3, 2, 2
-MEASURE_S, WARM_UP_S = 2.0, 0.3
-GROUP, SINGLE_CALLS, CLIENT_BACKLOG = 1_500, 60, 20_000  # tasks
+MEASURE_S, WARM_UP_S, SERIES = 10.0, 0.5, 5  # Shorter runs differ by more than the brokers do.
+GROUP, CLIENT_BACKLOG = 1_500, 50_000  # tasks
 WARM_UP_SHARE = 0.1  # of a backlog
 SEEN_SHARE_MIN = 0.9  # A monitor that falls behind would leave its work out of the rate.
 LATE_ACKS, PREFETCH_1 = {"task_acks_late": True}, {"worker_prefetch_multiplier": 1}
 PREFETCH_4 = {"worker_prefetch_multiplier": 4}
+RESULTS = {"task_ignore_result": False}
 DURABLE = {"broker_transport_options": {"confirm_publish": True}, "task_default_queue_type": "quorum"}
 DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", TABLE), Row(f"sending a `group` of {GROUP:,}", "/s", TABLE)
 CLIENT_RATE = Row("a backlog on the Python client, without Celery", "/s", TABLE)
@@ -89,11 +91,12 @@ class Load:
     settings: Settings = field(default_factory=dict)
     has_events: bool = False
     is_plain: bool = False
+    has_redis_backend: bool = False
 
     @property
     def rows(self) -> dict[str, Row]:
         return {
-            "per_s": Row(self.title, "/s", TABLE),
+            "per_s": Row(self.title, "/s", TABLE if self.is_plain else MAIN),
             "members_us": Row(f"{self.title}: CPU of all members", "µs", COST),
             "commits": Row(f"{self.title}: commits", "", COST),
         }
@@ -101,7 +104,13 @@ class Load:
     async def measure(self, broker: Broker, setup: Setup) -> Values:
         if (url := await broker.celery_url()) is None:
             return {}
-        with _application(broker, setup, url, self.settings, is_plain=self.is_plain) as application:
+        with ExitStack() as stack:
+            settings = dict(self.settings)
+            if self.has_redis_backend:
+                backend = RedisServer(setup.directory / "results")
+                stack.callback(backend.stop)
+                settings["result_backend"] = f"redis://127.0.0.1:{backend.start().port}/0"
+            application = stack.enter_context(_application(broker, setup, url, settings, is_plain=self.is_plain))
             figures = await self._run(broker, application, setup.seconds or MEASURE_S)
         shown = (f"{key}={value:.{0 if value >= 100 else 2}f}" for key, value in figures.items())
         tell(f"{broker.title}, {self.name}: {' '.join(shown)}")
@@ -142,55 +151,74 @@ class Batch:
     async def measure(self, broker: Broker, setup: Setup) -> Values:
         if (url := await broker.celery_url()) is None:
             return {}
-        with _application(broker, setup, url, self.settings) as application:
-            application.start("fill", SINGLE_CALLS if DELAY in self.rows else 0, self.tasks, self.task_s)
-            await application.wait_until_ready()
-            *calls_s, group_s = json.loads((setup.directory / "send-times").read_text())
-            values = {DELAY: 1e3 * median(calls_s), GROUP_RATE: self.tasks / group_s} if calls_s else {}
-            _start_workers(application, 1)
-            values[self.rows[-1]] = await _time_backlog(application, self.tasks, setup.seconds or MEASURE_S)
+        seconds, values = setup.seconds or MEASURE_S, {}
+
+        async def run_backlog(left_s: float) -> tuple[int, float]:
+            sending_s = seconds if DELAY in self.rows and not values else 0.0
+            with _application(broker, setup, url, self.settings) as application:
+                application.start("fill", sending_s, self.tasks, self.task_s)
+                await application.wait_until_ready()
+                calls_s, groups_s = json.loads((setup.directory / "send-times").read_text())
+                if sending_s:
+                    values.update({DELAY: 1e3 * median(calls_s), GROUP_RATE: self.tasks / mean(groups_s)})
+                _start_workers(application, 1)
+                return await _time_backlog(application, len(calls_s) + self.tasks * len(groups_s), left_s)
+
+        values[self.rows[-1]] = await measure_backlogs(run_backlog, seconds)
         tell(f"{broker.title}, {self.name}: {' '.join(f'{value:,.2f}' for value in values.values())}")
         return values
 
 
-async def _time_backlog(application: Application, tasks: int, seconds: float) -> float:
-    """Return the rate at which a backlog runs after its warm-up, until it is done or the time is over."""
+async def measure_backlogs(run_backlog: Callable[[float], Awaitable[tuple[int, float]]], seconds: float) -> float:
+    """Return the rate of as many backlogs as fill the time, so that a fast broker is measured as long as a slow one."""
+    all_tasks, all_s = 0, 0.0
+    while all_s < seconds:
+        tasks, took_s = await run_backlog(seconds - all_s)
+        all_tasks, all_s = all_tasks + tasks, all_s + took_s
+    return all_tasks / all_s
+
+
+async def _time_backlog(application: Application, tasks: int, seconds: float) -> tuple[int, float]:
+    """Return the tasks and seconds of a backlog after its warm-up, until it is done or the time is over."""
     first = round(WARM_UP_SHARE * tasks)
 
     def is_over() -> bool:
         times = application.times()
-        return len(times) >= tasks or (len(times) > first + CHILDREN and times[-1] - times[first] > seconds)
+        return len(times) >= tasks or (len(times) > first + CHILDREN and times[-CHILDREN] - times[first] > seconds)
 
     await wait_for(is_over, what="the backlog has run", deadline_s=WAIT_S + seconds, poll_s=0.05)
     times = application.times()[first::CHILDREN]  # Whole rounds, because a worker's processes may end tasks together.
-    return CHILDREN * (len(times) - 1) / (times[-1] - times[0])
+    return CHILDREN * (len(times) - 1), times[-1] - times[0]
 
 
 async def _measure_client(broker: Broker, setup: Setup) -> Values:
     if broker.protocol != "sybline" or (url := await broker.celery_url()) is None:
         return {}
-    await broker.create_queue(queue := next(_queues))
-    async with sybline.connect(url) as client:
-        await client.publish_many(queue, [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
-    with _application(broker, setup, url, {}, is_plain=True, queue=queue) as application:
-        application.start("work_without_celery", CHILDREN)
-        return {CLIENT_RATE: await _time_backlog(application, CLIENT_BACKLOG, setup.seconds or MEASURE_S)}
+
+    async def run_backlog(left_s: float) -> tuple[int, float]:
+        await broker.create_queue(queue := next(_queues))
+        async with sybline.connect(url) as client:
+            await client.publish_many(queue, [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
+        with _application(broker, setup, url, {}, is_plain=True, queue=queue) as application:
+            application.start("work_without_celery", CHILDREN)
+            return await _time_backlog(application, CLIENT_BACKLOG, left_s)
+
+    return {CLIENT_RATE: await measure_backlogs(run_backlog, setup.seconds or MEASURE_S)}
 
 
 LOADS = (
     Load("celery-setup", "a steady flow"),
     Load("celery-events", "… with task events and a monitor", has_events=True),
-    Load(
-        "celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", "task_ignore_result": False}
-    ),
-    Load("celery", "… without `setup`, with late acks", is_plain=True),
+    Load("celery-redis-results", "… awaiting each result from Redis", RESULTS, has_redis_backend=True),
+    Load("celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", **RESULTS}),
+    Load("celery", "a steady flow without `setup`, with late acks", is_plain=True),
     Load("celery-prefetch-1", "… and with prefetch multiplier 1", PREFETCH_1, is_plain=True),
 )
 BATCHES = (
     Batch("celery-backlog", "running that backlog", GROUP),
-    Batch("celery-10ms", "… of 10 ms tasks", 120, 0.01),
-    Batch("celery-100ms", "… of 100 ms tasks", 20, 0.1),
-    Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 800, settings=PREFETCH_4),
+    Batch("celery-10ms", "… of 10 ms tasks", 2_000, 0.01),
+    Batch("celery-100ms", "… of 100 ms tasks", 230, 0.1),
+    Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 4_000, settings=PREFETCH_4),
 )
 CELERY = (
     *(Scenario(load.name, tuple(load.rows.values()), load.measure) for load in LOADS),

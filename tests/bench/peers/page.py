@@ -23,15 +23,6 @@ PAGES = {  # of the tables that are not in docs/performance.md
     COST: "docs/internals/benchmarks.md",
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
-SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
-    "a steady flow": "A steady flow",
-    "… with task events and a monitor": "With task events",
-    "… awaiting each `rpc://` result": "Awaiting `rpc://` results",
-    "sending a `group` of 1,500": "Sending a `group`",
-    "running that backlog": "Running a backlog",
-    "… of 100 ms tasks": "A backlog of 100 ms tasks",
-}
-DISKS = {celery_tasks.TABLE: "local disk", network_disk.CELERY_TABLE: "network disk"}
 ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
 
@@ -47,38 +38,34 @@ def merge(path: Path, results: Results) -> Results:
 def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
     """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
-    A release, a cluster that does not fsync and the Python clients are left out. The README's summary needs the results
-    of the plans `celery` and `celery-network-disk`, which `--results` joins.
+    A release, a cluster that does not fsync and the Python clients are left out.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
-    summary = _summarise(shown)
+    summary = _summarise(rows, shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
-        if ("amqp" if name == SUMMARY else "ours") in kinds and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
-            is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE, SUMMARY)
+        has_ours = "ours" in kinds or ("amqp" in kinds and name in (SUMMARY, celery_tasks.MAIN))
+        if has_ours and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
+            is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE)
             where = f"{machine} {network_disk.REMARK}" if is_slow else machine
             _update(root / PAGES.get(name, "docs/performance.md"), name, rows, shown, where)
     if (cores := break_even_cores(shown)) is not None:
         _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
 
 
-def _summarise(results: Results) -> Results:
-    """Return the medians of Celery's main rows over AMQP, which we recommend, if each has a peer on both disks."""
-    rows = {
-        Row(title, "/s", name): Row(f"{shown}, {disk}", "/s", SUMMARY)
-        for title, shown in SUMMARY_TITLES.items()
-        for name, disk in DISKS.items()
-    }
-    if rows.keys() - {row for column, row in results if column.kind == "peer"}:
+def _summarise(rows: Sequence[Row], results: Results) -> Results:
+    """Return the medians of Celery's main rows over AMQP, which we recommend, if each has a peer."""
+    main = [row for row in rows if row.table == celery_tasks.MAIN]
+    if {*main} - {row for column, row in results if column.kind == "peer"}:
         return {}
     return {
-        (column, shown): [median(values)]
-        for wanted, shown in rows.items()
+        (column, Row(row.title, row.unit, SUMMARY)): [median(values)]
+        for wanted in main
         for (column, row), values in results.items()
         if row == wanted and column.kind != "ours"
     }

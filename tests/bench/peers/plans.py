@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from tests.bench.peers import network_disk
-from tests.bench.peers.celery_tasks import CELERY
+from tests.bench.peers.celery_tasks import CELERY, MAIN, SERIES
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
 from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 from tests.bench.peers.streams import STREAMS
@@ -17,6 +17,7 @@ COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
 MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-100", "rate-1000", "one", "calls-8")
 CELERY_ROWS = tuple(each.name for each in CELERY)
+MAIN_CELERY_ROWS = tuple(each.name for each in CELERY if each.rows[0].table == MAIN)
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
@@ -37,12 +38,13 @@ PLANS: dict[str, Plan] = {
         Part(("sybline",), ("consumers",), series=1),
     ),
     network_disk.PLAN: (Part(SYNCING, ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one")),),
-    "celery": (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),),
-    network_disk.CELERY_PLAN: (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS),),
+    "readme": (Part((*OVER_AMQP, "redis"), MAIN_CELERY_ROWS, SERIES),),
+    "celery": (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS, SERIES),),
+    network_disk.CELERY_PLAN: (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS, SERIES),),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in FLOWS]),
-        Part((*SYNCING, "redis"), CELERY_ROWS),
+        Part((*SYNCING, "redis"), CELERY_ROWS, SERIES),
         Part((*SYNCING, "jetstream"), [each.name for each in (*IN_GO, *IN_PYTHON)]),
         Part(COMPARED, ("failover",)),
         Part(("sybline",), ("consumers",), series=1),

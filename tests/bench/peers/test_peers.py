@@ -13,6 +13,7 @@ import pytest
 
 from tests.bench.peers import __main__, network_disk, page, paired, plans
 from tests.bench.peers.brokers import Node, Program
+from tests.bench.peers.celery_tasks import measure_backlogs
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures, flow_rows
 from tests.bench.peers.scenarios import LIGHT
@@ -235,20 +236,27 @@ def test_network_disk_has_a_table_of_its_own(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("pages")
 def test_readme_keeps_its_table_unless_all_of_its_rows_were_measured(tmp_path: Path) -> None:
-    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS}
+    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS if "rpc" not in row.title}
     page.update_docs(tmp_path, "a test.", ROWS, results)
     assert (tmp_path / "README.md").read_text() == (installing.ROOT / "README.md").read_text()
 
 
 @pytest.mark.usefixtures("pages")
-def test_readme_shows_the_medians_of_celery_with_setup_on_both_disks_beside_redis(tmp_path: Path) -> None:
+def test_readme_shows_the_medians_of_celery_with_setup_beside_redis(tmp_path: Path) -> None:
     rows = [*ROWS, *filter(None, map(network_disk.move_row, ROWS))]
     values = {OURS: [1.0], OVER_AMQP: [10.0, 20.0, 90.0], SAFE: [10.0], Column("Redis", "single"): [40.0]}
     page.update_docs(tmp_path, "a test.", rows, {(column, row): values[column] for column in values for row in rows})
-    for disk in ("local", "network"):
-        assert (
-            f"| A steady flow, {disk} disk, /s | 20 | 10 | 40 | 2.00 | 0.50 |" in (tmp_path / "README.md").read_text()
-        )
+    table = [line for line in (tmp_path / "README.md").read_text().splitlines() if ", /s |" in line]
+    assert (table[0], len(table)) == ("| a steady flow, /s | 20 | 10 | 40 | 2.00 | 0.50 |", 4)
+
+
+async def test_a_backlog_that_ends_early_is_repeated_until_the_time_is_over() -> None:
+    backlogs = {10.0: (900, 6.0), 4.0: (100, 4.0)}
+
+    async def run_backlog(left_s: float) -> tuple[int, float]:
+        return backlogs[left_s]
+
+    assert await measure_backlogs(run_backlog, 10.0) == 100
 
 
 @pytest.mark.usefixtures("pages")
