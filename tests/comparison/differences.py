@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from tests.released.exceptions import NOTES
 from tests.support.cluster import ROOT
 
 PAGE = ROOT / "docs/reference/setup-differences.md"
@@ -43,6 +44,18 @@ def find_unintended(plain: Notes, converted: Notes) -> list[str]:
             found.append(f"{key}: {before} -> {after}")
         elif rule is not None and not (_matches(rule.plain, before) and _matches(rule.converted, after)):
             found.append(f"{key}: {before} -> {after}, but the manual has {rule.plain} -> {rule.converted}")
+    return found
+
+
+def find_changes(release: str, released: Notes, current: Notes) -> list[str]:
+    """Describe each observation that differs from a release's, unless it is a listed exception."""
+    rules, found = read_rules(), []
+    for key in sorted(key for key in {*released, *current} if not key.startswith("_")):
+        before, after = summarize(released.get(key, ())), summarize(current.get(key, ()))
+        change = f"{key}: {before} -> {after}"
+        depends_on_timing = next((each.converted == "*" for each in rules if _matches(each.key, key)), False)
+        if before != after and not depends_on_timing and not any(_matches(x, change) for x in NOTES.get(release, ())):
+            found.append(change)
     return found
 
 

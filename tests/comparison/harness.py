@@ -1,4 +1,4 @@
-"""Runs an application twice, without Sybline's package and with it, and compares what its processes have noted.
+"""Runs an application without Sybline's package, with it, and on a release, and compares what its processes note.
 
 A *scenario* is a coroutine that takes a `Side`, starts programs of programs/ on it, and waits for them.
 """
@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 import sybline
 from tests.comparison import environments
-from tests.comparison.differences import find_unintended
+from tests.comparison.differences import find_changes, find_unintended
 from tests.support import releases
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.redis_server import RedisServer
@@ -30,6 +30,7 @@ IS_LONG = FORM == "long"
 # The package that a process uses is one of these two, or the commit of a release.
 PLAIN, CURRENT = "", "current"
 TESTED = os.environ.get("COMPARISON_RELEASE") or CURRENT
+ORACLE = os.environ.get("COMPARISON_ORACLE") or releases.LATEST
 _SHELL = """
 import sys, observing
 from {module} import *
@@ -71,24 +72,29 @@ class Process:
 
 @dataclass
 class Side:
-    """One of the two runs, with a member, a Redis and a directory of its own."""
+    """One of the runs, with a member, a Redis and a directory of its own."""
 
     directory: Path
-    is_plain: bool
+    package: str
     cluster: Cluster
     broker: sybline.Broker
     environment: dict[str, str]
     layers: Sequence[Path]
     processes: list[Process] = field(default_factory=list)
+    python: Path = field(default_factory=environments.python)
+
+    @property
+    def is_plain(self) -> bool:
+        return self.package == PLAIN
 
     def start(self, name: str, *arguments: str, package: str = TESTED) -> Process:
-        """Start Python with these arguments. On the plain side, no process uses a package."""
-        package = PLAIN if self.is_plain else package
+        """Start Python with these arguments. Only the tested side mixes releases, and the plain one uses none."""
+        package = package if self.package == TESTED or package == PLAIN else self.package
         tree = ROOT if package in (PLAIN, CURRENT) else releases.installed(package).source
-        path = os.pathsep.join(map(str, (Path(__file__).with_name("programs"), tree / "broker/src", *self.layers)))
+        path = os.pathsep.join(map(str, (Path(__file__).with_name("programs"), *tree.glob("*/src"), *self.layers)))
         with (self.directory / f"{name}.log").open("ab") as log:
             popen = subprocess.Popen(
-                [environments.python(), *arguments],
+                [self.python, *arguments],
                 cwd=self.directory,
                 env=self.environment | {"PYTHONPATH": path, "CONVERTED": package},
                 stdin=subprocess.PIPE,
@@ -148,34 +154,64 @@ async def compare(
     layers: Sequence[str] = (),
     scheme: str = "amqp",
     member: str = CURRENT,
+    with_release: bool = False,
     **options: Any,
 ) -> dict[str, list[Any]]:
     """Run a scenario on both sides at once, and fail on any difference that the manual does not list.
 
-    `member` is the broker's release. The programs get `options` as `observing.OPTIONS`. Returns the plain side's notes.
+    `member` is the broker's release. `with_release` adds a side with the last release's package and member. Programs
+    get `options` as `observing.OPTIONS`. Returns the plain side's notes.
     """
+    sides = {"plain": (PLAIN, member), "converted": (TESTED, member)}
+    if with_release:
+        sides[ORACLE] = ORACLE, ORACLE
+    notes = await _run_sides(directory, scenario, sides, layers, scheme, options)
+    assert "stalled" not in notes["plain"], "the plain application did not finish, so it is no oracle"
+    unintended = find_unintended(notes["plain"], notes["converted"])
+    assert not unintended, "plain -> converted:\n" + "\n".join(unintended)
+    _check_releases(notes)
+    return notes["plain"]
+
+
+async def compare_with_releases(directory: Path, scenario: Callable[[Side], Awaitable[None]], **options: Any) -> None:
+    """Run a scenario on this program and on each release that has `setup`, and fail on any unlisted change."""
+    sides = {"converted": (TESTED, TESTED)} | {each: (each, each) for each in releases.since(8)}
+    _check_releases(await _run_sides(directory, scenario, sides, (), "amqp", options))
+
+
+def _check_releases(notes: dict[str, dict[str, list[Any]]]) -> None:
+    commits = [each for each in notes if each not in ("plain", "converted")]
+    changes = [f"{each}: {x}" for each in commits for x in find_changes(each, notes[each], notes["converted"])]
+    assert not changes, "release -> this program:\n" + "\n".join(changes)
+
+
+async def _run_sides(
+    directory: Path,
+    scenario: Callable[[Side], Awaitable[None]],
+    sides: dict[str, tuple[str, str]],
+    layers: Sequence[str],
+    scheme: str,
+    options: dict[str, Any],
+) -> dict[str, dict[str, list[Any]]]:
+    """Return the notes of each side by its name. `sides` has its package and its member."""
     environments.python()
     paths = [environments.layer(name) for name in layers]
 
-    async def run(is_plain: bool) -> dict[str, list[Any]]:
-        async with _open_side(directory, is_plain, paths, scheme, member) as side:
+    async def run(name: str, package: str, member: str) -> dict[str, list[Any]]:
+        async with _open_side(directory / name, package, paths, scheme, member) as side:
             side.environment["OPTIONS"] = json.dumps(options)
             await scenario(side)
             return side.notes()
 
-    async with asyncio.TaskGroup() as runs:
-        plain, converted = runs.create_task(run(is_plain=True)), runs.create_task(run(is_plain=False))
-    assert "stalled" not in plain.result(), "the plain application did not finish, so it is no oracle"
-    unintended = find_unintended(plain.result(), converted.result())
-    assert not unintended, "plain -> converted:\n" + "\n".join(unintended)
-    return plain.result()
+    async with asyncio.TaskGroup() as group:
+        runs = {name: group.create_task(run(name, *side)) for name, side in sides.items()}
+    return {name: each.result() for name, each in runs.items()}
 
 
 @asynccontextmanager
 async def _open_side(
-    parent: Path, is_plain: bool, layers: Sequence[Path], scheme: str, member: str
+    directory: Path, package: str, layers: Sequence[Path], scheme: str, member: str
 ) -> AsyncIterator[Side]:
-    directory = parent / ("plain" if is_plain else "converted")
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory / "cluster", members=1, amqp=True))
         if member != CURRENT:
@@ -195,7 +231,7 @@ async def _open_side(
         }
         (directory / "notes").touch()
         broker = await stack.enter_async_context(sybline.connect(url))
-        side = Side(directory, is_plain, cluster, broker, environment, layers)
+        side = Side(directory, package, cluster, broker, environment, layers)
         stack.callback(side.close)
         yield side
 

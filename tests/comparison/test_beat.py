@@ -44,7 +44,9 @@ async def test_the_application_sends_each_run_once(
             side.note("locks left", locks.dbsize())
 
     layers = [] if version == "5.7" else [f"celery-{version}"]
-    notes = await compare(tmp_path, scenario, layers=layers, scheme=scheme, packages=["beat", *packages.split()])
+    notes = await compare(
+        tmp_path, scenario, with_release=IS_LONG, layers=layers, scheme=scheme, packages=["beat", *packages.split()]
+    )
     if "schemas" in packages:
         assert sorted(notes["runs of entry job"]) == ["one", "three", "two"]
     else:
@@ -56,6 +58,8 @@ async def test_entries_run_on_the_same_days_through_outages_and_switches(tmp_pat
     async def scenario(side: Side) -> None:
         await side.shell("months", "beat_months").run("pass")
 
-    notes = await compare(tmp_path, scenario, layers=["time-machine"], packages=["beat"], schedulers=count)
+    notes = await compare(
+        tmp_path, scenario, with_release=IS_LONG, layers=["time-machine"], packages=["beat"], schedulers=count
+    )
     assert notes["days of every 30 from day 0"] == [0, 30, 60]
     assert notes["days of punctual"] == notes["days of reloaded"] == ["at noon"]

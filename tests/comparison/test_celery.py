@@ -53,6 +53,7 @@ SHORT = [
     Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
 ]
+WITH_RELEASE = [each for each in SHORT if each.event in (backlog, faults, restart)]  # The long form has all.
 RARE = [
     Case(mixed_releases, "autoscale", "5.6", "once"),
     Case(events.outage, "fork", NEWEST),
@@ -136,6 +137,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         layers=layers if case.version == NEWEST else [*layers, f"celery-{case.version}"],
         scheme=case.scheme,
         member=case.member,
+        with_release=IS_LONG or case in WITH_RELEASE,
         packages=packages,
         settings={"worker_pool_start_method": "spawn"} if case.pool == "spawn" else {},
         defaults={"broker_heartbeat": heartbeat_s} if case.event in events.WITH_SHORT_HEARTBEATS else {},

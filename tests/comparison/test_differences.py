@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.comparison.differences import find_unintended
+from tests.comparison.differences import find_changes, find_unintended
+from tests.support.releases import EIGHTH, NINTH
 
 ONCE, TWICE = [None], [None, None]
 
@@ -25,3 +26,11 @@ def test_listed_differences_and_another_order_are_accepted() -> None:
 def test_an_unlisted_difference_and_a_row_that_is_untrue_are_reported(key: str, plain: list, converted: list) -> None:
     [found] = find_unintended({key: plain}, {key: converted})
     assert found.startswith(key)
+
+
+def test_a_change_since_a_release_needs_an_exception_with_its_values() -> None:
+    key = "jobs behind a timer"
+    assert find_changes(NINTH, {key: [3]}, {key: [1]}) == []
+    assert find_changes(NINTH, {key: [3]}, {key: [2]}) == [f"{key}: 3 -> 2"]
+    assert find_changes(EIGHTH, {key: [3]}, {key: [1]}) == [f"{key}: 3 -> 1"]
+    assert find_changes(NINTH, {"runs of killed": ONCE}, {"runs of killed": TWICE}) == ["runs of killed: 1 -> 2"]

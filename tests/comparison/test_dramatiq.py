@@ -33,5 +33,4 @@ async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name
         await fleet.finish()
 
     query = f"?heartbeat={events.HEARTBEAT_S}" if event in events.WITH_SHORT_HEARTBEATS else ""
-    # The package of 0.8.0 does not pass the delay to its hooks.
-    await compare(tmp_path, scenario, query=query, notes_delays=event is not events.mixed_releases)
+    await compare(tmp_path, scenario, with_release=IS_LONG or name == "backlog", query=query)

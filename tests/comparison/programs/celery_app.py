@@ -17,7 +17,7 @@ if IS_CONVERTED:
     import sybline.celery
 
     sybline.celery.setup(app)
-if os.environ["CONVERTED"] == "current":
+if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown job.
     try:
         from sybline.jobs import unknown_jobs
     except ImportError:  # Releases up to 0.9.0 have it here.

@@ -15,7 +15,7 @@ if IS_CONVERTED:
     from sybline.dramatiq import SyblineBroker as Broker
 else:
     from dramatiq.brokers.rabbitmq import RabbitmqBroker as Broker
-if os.environ["CONVERTED"] == "current":
+if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown job.
     try:
         from sybline.jobs import unknown_jobs
     except ImportError:  # Releases up to 0.9.0 have it here.
@@ -44,8 +44,7 @@ class Noting(dramatiq.Middleware):
         if message.options.pop("is_due", False):
             note("second enqueues")
         else:
-            is_delayed = delay and OPTIONS["notes_delays"]
-            note(f"hooks of {message.actor_name}", "before_enqueue with a delay" if is_delayed else "before_enqueue")
+            note(f"hooks of {message.actor_name}", "before_enqueue with a delay" if delay else "before_enqueue")
 
     def before_delay_message(self, broker, message):
         message.options["is_due"] = True  # When the worker enqueues it again.

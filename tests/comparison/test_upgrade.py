@@ -1,0 +1,79 @@
+"""Programs whose behaviour a release has changed do the same as on 0.8.0 and every later release."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+import sybline
+from sybline.v1 import accounts_pb2 as accounts
+from sybline.v1 import queues_pb2 as pb
+from tests.comparison.harness import Side, compare_with_releases
+from tests.support.admin_cli import ask
+from tests.support.cluster import ADMIN
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+WORKER = "-m celery -A upgrade_app worker --pool=solo --without-mingle --without-gossip -Q celery"
+PASSWORD = "a-password-of-tests"
+
+
+async def jobs(side: Side) -> None:
+    side.python = Path(sys.executable)  # It also has the packages of the operator.
+    await side.broker.create_queue("small", max_messages=5)
+    await side.broker.create_queue("celery")
+    await ask(
+        side.cluster.addresses[0], "Queues.ConfigureQueue", pb.ConfigureQueueRequest(name="celery", job_defaults=True)
+    )
+    shell = side.shell("shell", "upgrade_app")
+    await shell.run("send_unique_calls(); send_late_run(); overfill_queue(); sent = send_expiring_task()")
+    side.start("worker", *WORKER.split())
+    await shell.run("read_expired_task(*sent); run_expiring_actor(); apply_eagerly(); build_pod()")
+
+    async def is_idle() -> bool:
+        return not any([(await side.broker.queue_info(each)).leased for each in ("celery", "default")])
+
+    await side.wait(is_idle, "the workers have acked")
+    for job, queue in {"task": "celery-dlq", "actor": "default.XQ"}.items():
+        side.note(f"dead letters of an expired unique {job}", (await side.broker.queue_info(queue)).ready)
+
+
+async def schedulers(side: Side) -> None:
+    await side.shell("shell", "own_tick_app").run("run_two_schedulers()")
+
+
+async def administration(side: Side) -> None:
+    address = side.cluster.addresses[0]
+    right = accounts.Right(action="GetMessages", allow=["*"], deny=["denied"])
+    await ask(address, "Accounts.PutRole", accounts.PutRoleRequest(name="most", rights=[right]))
+    user = accounts.CreateUserRequest(username="ann", password=PASSWORD, roles=["most"])
+    await ask(address, "Accounts.CreateUser", user)
+
+    async def allow(consumer: str) -> None:
+        request = pb.SetQueueAccessRequest(name="restricted", access=pb.QueueAccess(consumers=[consumer]))
+        await ask(address, "Queues.SetQueueAccess", request)
+
+    for queue in (queues := ("denied", "restricted")):
+        await side.broker.create_queue(queue)
+    await allow("ann")
+    for queue in queues:
+        await ask(address, "Queues.ConfigureQueue", pb.ConfigureQueueRequest(name=queue, job_defaults=True))
+    await allow(ADMIN)
+    async with sybline.connect(f"sybline://ann:{PASSWORD}@{address}") as ann:
+        for queue in queues:
+            await side.broker.publish(queue, b"", ttl=0.01)
+            try:
+                async with ann.consume(f"{queue}-dlq") as consumer:
+                    await anext(aiter(consumer))
+                side.note(f"access to the dead letters of a {queue} queue", "allowed")
+            except sybline.PermissionDeniedError:
+                side.note(f"access to the dead letters of a {queue} queue", "denied")
+
+    await side.broker.create_queue("limited", rate_limit="50/s")
+    await side.broker.publish_many("limited", [b""] * 4_000)
+    limited = await ask(address, "Queues.GetQueue", pb.GetQueueRequest(name="limited"))
+    side.note("backlog at a rate limit", limited.queue.flow.backlog)
+
+
+@pytest.mark.parametrize("scenario", [jobs, schedulers, administration])
+async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
+    await compare_with_releases(tmp_path, scenario, packages=["beat"])
