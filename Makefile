@@ -185,9 +185,22 @@ test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task again
 	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/integration/jobs/django_tasks.py
 
 .PHONY: test-comparison
-test-comparison: sync .venv-tools/.synced  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression, RELEASE=commit
-	COMPARISON_FORM=$(FORM) COMPARISON_RELEASE=$(RELEASE) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
+test-comparison: sync .venv-tools/.synced  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression, RELEASE=commit, ORACLE=commit
+	COMPARISON_FORM=$(FORM) COMPARISON_ORACLE=$(ORACLE) COMPARISON_RELEASE=$(RELEASE) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
 	  -o tmp_path_retention_policy=failed -k '$(K)' tests/comparison
+
+.PHONY: test-released
+test-released: sync .venv-tools/.synced  ## the last release's own tests of public behaviour, against this program; RELEASE=commit, K=expression
+	$(BIN)/python -m tests.released $(RELEASE:%=--release %) -q -n $$(($(WORKERS) + 1)) --dist loadfile --durations=5 \
+	  -o tmp_path_retention_policy=failed -k '$(K)'
+
+# A test that has passed runs again once the product has changed.
+LONG_PARTS := unit integration test-installs examples test-comparison e2e-api
+PRODUCT_SUM = $(shell git ls-files -co --exclude-standard broker operator charts requirements | xargs cat | cksum | cut -d' ' -f1)
+.PHONY: test-long e2e-api
+test-long:  ## the long forms, of which CI runs a share; it resumes where it stopped; ONLY=parts, such as "unit integration"
+	$(if $(filter-out $(LONG_PARTS),$(ONLY)),$(error the parts are $(LONG_PARTS); not $(ONLY)))
+	TESTS_LONG_PASSED=$(CURDIR)/build/long/$(PRODUCT_SUM).txt $(MAKE) --no-print-directory -k ONLY= $(or $(ONLY),$(LONG_PARTS))
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py
@@ -374,6 +387,9 @@ e2e-shop: LONG = 1
 e2e-shop: EXTRA_IMAGE = shop release
 e2e-shop: sync  ## the Django shop through an upgrade, a deployment with a new periodic task, and a restart of its members; as e2e-crash
 	$(E2E) e2e-shop-here
+
+e2e-api: sync
+	$(E2E) e2e-api-here
 
 e2e-down: sync  ## end what e2e with KEEP=1 left running
 	$(BIN)/python -m tests.e2e.cluster down

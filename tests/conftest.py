@@ -8,11 +8,13 @@ import gc
 import os
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.long_forms import find_long_forms
+from tests.support.id_lists import read_list
+from tests.support.long_forms import LongRun, ShortRun, deselect
 
 pytest.register_assert_rewrite("tests.queue_model")
 
@@ -37,17 +39,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "public: behaviour that the next release must keep; see tests/released")
+    if passed := os.environ.get("TESTS_LONG_PASSED"):
+        config.pluginmanager.register(LongRun(Path(passed), is_worker=hasattr(config, "workerinput")))
+    elif os.environ.get("TESTS_SHORT") == "1":
+        config.pluginmanager.register(ShortRun())
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the tests that --except-quick names, and with TESTS_SHORT=1 the long forms."""
-    if os.environ.get("TESTS_SHORT") == "1":
-        long_forms = find_long_forms(items)
-        config.hook.pytest_deselected(items=list(long_forms))
-        items[:] = [item for item in items if item not in long_forms]
+    """Mark the tests of public behaviour, and deselect those that --except-quick names."""
+    public = read_list(Path(__file__).parent / "released/public.txt")
+    for item in items:
+        if item.nodeid in public:
+            item.add_marker("public")
     if paths := {config.rootpath / path for path in config.getoption("except_quick")}:
         done = {path for path in {item.path for item in items} if paths.intersection((path, *path.parents))}
         quick = {item for item in items if item.path in done and not item.get_closest_marker("slow")}
-        config.hook.pytest_deselected(items=list(quick))
-        items[:] = [item for item in items if item not in quick]
+        deselect(config, items, quick)
 
 
 @pytest.hookimpl(wrapper=True)
