@@ -12,17 +12,16 @@ from sybline import limits
 from sybline.celery import patches
 from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.record import DeniedError, Record
-from sybline.celery.beat.sending import ApplyError, OccurrenceTasks, route_of
+from sybline.celery.beat.sending import ApplyError, route_of
 from sybline.celery.beat.timetables import Timetable
+from sybline.celery.beat.without_claims import fit_to_cluster
 from sybline.jobs import schedule_headers as names
 
 RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
 _DEADLINE_SETTING: Final = "beat_cron_starting_deadline"  # Celery's limit for late runs, in seconds.
 _OUTAGE_MS: Final = 15_000  # Through a shorter interruption, such as a failover, every occurrence is sent.
 _LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
-_UNCLAIMED_CATCH_UP_MS: Final = 3_600_000  # Without claims, a catch-up runs the application's code on a guess.
 _REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment has left, before the alert fires.
-_HANDOVER_S: Final = limits.SCHEDULE_CLAIM_MS / 1000 + 5  # An earlier retry would renew a broken scheduler's claim.
 _POLL_S: Final = 0.5  # While another scheduler has the claim.
 _WAIT_S_DEFAULT: Final = 5.0
 log = logging.getLogger(__name__)
@@ -34,7 +33,7 @@ class EntryRunner:
     def __init__(self, scheduler: Any, key: str, entry: Any) -> None:
         self._scheduler, self.key, self.record = scheduler, key, Record(scheduler, entry)
         self._clock: ClusterClock = scheduler.cluster_clock
-        self._since_ms, self._schedule = self._clock.now_ms(), entry.schedule
+        self._schedule = entry.schedule
         deadline_s = scheduler.app.conf.get(_DEADLINE_SETTING)
         self._deadline_ms = 0 if deadline_s is None else max(_OUTAGE_MS, int(1000 * float(deadline_s)))
         self.wake_ms = self._failures = 0
@@ -63,10 +62,10 @@ class EntryRunner:
             return self._on_denied(denied.args[0])
         except Exception as error:  # noqa: BLE001 - the scheduler's edge: one entry must not stop the others
             self._scheduler.drop_connection()
-            if state := self.record.read_version_8_error(error):
+            if state := self.record.read_denial(error):
                 return self._on_denied(state)
-            hands_over = isinstance(error, ApplyError) and self.record.has_claims
-            wait_s = _HANDOVER_S if hands_over else RETRY_S[min(self._failures, len(RETRY_S) - 1)]
+            handover_s = self.record.handover_s if isinstance(error, ApplyError) else 0
+            wait_s = handover_s or RETRY_S[min(self._failures, len(RETRY_S) - 1)]
             self._retry_s, self._refresh_s = self._clock.monotonic_s() + wait_s, 0.0
             self._failures += 1
             log.warning("beat: Cannot send %s, trying again in %g s: %r", self.record.entry.name, wait_s, error)
@@ -86,12 +85,10 @@ class EntryRunner:
         return True
 
     def _step(self) -> None:
-        record, is_refresh = self.record, self._refresh_s <= self._clock.monotonic_s()
-        record.report_outcome()
-        record.route = route_of(self._scheduler.app, record.entry)
-        if not record.has_claims:
-            record.probe(self._since_ms - (self._deadline_ms or _UNCLAIMED_CATCH_UP_MS))
-        elif is_refresh:
+        self.record.report_outcome()
+        self.record.route = route_of(self._scheduler.app, self.record.entry)
+        record = self.record = fit_to_cluster(self.record, self._scheduler, self._deadline_ms)
+        if is_refresh := self._refresh_s <= self._clock.monotonic_s() or not record.is_read:
             record.read()
         if self.is_removed:
             record.announce()
@@ -109,7 +106,7 @@ class EntryRunner:
         elif times is None:
             if is_refresh:  # Such a schedule has no next time, so only this keeps its record.
                 record.announce(last_ms=record.state.due_ms or self._last_run_ms())
-        elif due_ms != record.state.next_ms or (is_refresh and not record.has_claims):
+        elif not record.has_next(due_ms):
             record.announce(due_ms)
         self.wake_ms = wake_ms
         if is_refresh:
@@ -119,7 +116,7 @@ class EntryRunner:
         """Return the first due time that is not done."""
         state = self.record.state
         # Without a history of its own, an entry owes only the runs that some scheduler has expected.
-        known_ms = 0 if times.has_history else min(self._since_ms, (state.next_ms or now_ms + 1) - 1)
+        known_ms = 0 if times.has_history else min(self.record.since_ms, (state.next_ms or now_ms + 1) - 1)
         return times.after(state.claimed_ms - 1 if state.claimed_ms else max(self.record.last_ms, known_ms)) or 0
 
     def _last_run_ms(self) -> int:
@@ -176,8 +173,7 @@ class EntryRunner:
             log.warning(text, name, to_datetime(first_ms), to_datetime(due_ms), _DEADLINE_SETTING)
             outcome = "missed"
         else:
-            # Without claims, the runs from before this scheduler's start are only a guess.
-            if first_ms < due_ms and (record.has_claims or first_ms > self._since_ms):
+            if first_ms < due_ms and record.has_expected(first_ms):
                 log.warning("beat: Giving up the runs of %s since %s, except the latest", name, to_datetime(first_ms))
             outcome = self._send(times, due_ms, next_ms, ran_ms=now_ms if is_outage else due_ms)
         record.finish(due_ms, next_ms, outcome)
@@ -188,21 +184,16 @@ class EntryRunner:
         headers = record.headers(next_ms) | {names.DUE_HEADER: due_ms}
         if times is None and state.sent_unclaimed and (last_ms := state.due_ms or self._last_run_ms()) < due_ms:
             headers[names.LAST_RUN_HEADER] = last_ms
-        if times and not (record.has_claims or times.has_history):
-            headers[names.CATCH_UP_HEADER] = due_ms <= self._since_ms
-        is_numbered = record.has_claims and bool(state.claimed_ms or not self._scheduler.is_one_publish(record))
-        tasks = OccurrenceTasks(
-            entry.name, headers, self._clock.now_ms, is_numbered, record.has_claims and not is_numbered
-        )
+        tasks = record.begin_tasks(headers, times)
         try:
             tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
         except ApplyError:
-            if not tasks.count or next_ms > self._clock.now_ms() + 1000 * _HANDOVER_S:
+            if not tasks.count or next_ms > self._clock.now_ms() + 1000 * Record.handover_s:
                 raise
             log.exception("beat: Giving up the rest of this run of %s after %d tasks", entry.name, tasks.count)
         # A scheduler without claims may have been faster, and then counts the run itself.
         self.was_first = tasks.is_enqueued or not (tasks.count and state.sent_unclaimed)
         self._scheduler.on_confirmed(entry, is_enqueued=self.was_first)
         if tasks.is_enqueued:
-            return "sent" if is_numbered else ""
+            return "sent" if tasks.is_numbered else ""
         return "skipped"

@@ -93,7 +93,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
         due, others = self._list_ready()
-        plain = [each for each in due if each.record.has_claims and self.is_one_publish(each.record)]
+        plain = [each for each in due if each.record.is_one_publish()]
         if len(plain) >= _BATCH_ENTRIES_MIN:
             self._send_batch(plain)
             due, others = self._list_ready()

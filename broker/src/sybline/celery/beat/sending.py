@@ -43,8 +43,8 @@ class OccurrenceTasks:
     entry_name: str
     headers: dict[str, Any]
     now_ms: Callable[[], int]
-    is_numbered: bool  # Otherwise the first task stands for the whole occurrence.
-    ends_claim: bool  # The broker then takes the outcome from that task, so nothing here needs to know it.
+    is_numbered: bool = False  # Otherwise the first task stands for the whole occurrence.
+    ends_claim: bool = False  # The broker then takes the outcome from that task, so nothing here needs to know it.
     count: int = 0
     is_enqueued: bool = False
     error: Exception | None = None  # Celery's `apply_entry` only logs it.
