@@ -174,6 +174,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
         "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
         "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.
+        "broker/src/sybline/celery/beat/own_tick.py",  # Likewise.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
         "broker/src/sybline/celery/application/batches.py",  # It completes its report, and raises the error again.
         "broker/src/sybline/dramatiq/broker.py",  # It keeps the running job, and raises the error again.

@@ -1,71 +1,25 @@
 """Schedulers on a member whose clock the test moves. tests/integration/test_beats.py has real processes."""
 
-import asyncio
 import itertools
 import socket
-from contextlib import ExitStack, asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from celery import Celery, Task, beat, signals
+from celery import Task, beat, signals
 from celery.schedules import crontab, schedule
 from kombu import pools
 
-from sybline.celery import setup
 from sybline.celery.application.pipeline import Pipeline
-from sybline.celery.beat import Scheduler
 from sybline.celery.beat import scheduler as scheduler_module
-from sybline.celery.beat.adapting import adapt_scheduler
 from sybline.jobs import schedule_headers
 from sybline.state_machine import versions
-from sybline.state_machine.commands import RaiseVersion, SetClock
+from sybline.state_machine.commands import RaiseVersion
 from sybline.v1.queues_pb2 import ConfigureScheduleRequest, ForgetScheduleRequest
-from tests.broker.celery.kombu_programs import ADMIN_IN_URL
 from tests.support.admin_cli import ask
-from tests.support.amqp import serving_amqp
+from tests.support.clocked_beats import START_MS, Beats, serving_beats
 from tests.support.python_client import connect
 from tests.support.schedules import occurrence
-
-START_MS = 1_800_000_000_000  # A multiple of all periods here.
-
-
-class Beats(ExitStack):
-    def __init__(self, api, url):
-        super().__init__()
-        self.api, self._url, self._now_s = api, url, 0
-
-    def start(self, period=60, skew_s=0, kind=Scheduler, name="job", **settings):
-        entries = {name: {"task": "job", "schedule": period}}
-        setup(
-            app := Celery(broker=self._url, set_as_current=False, beat_schedule=entries, result_expires=0, **settings)
-        )
-        clock = SimpleNamespace(
-            monotonic_s=lambda: self._now_s, wall_ms=lambda: START_MS + 1000 * (self._now_s + skew_s)
-        )
-        adapt_scheduler(scheduler := kind(app, clock=clock), clock)
-        self.callback(scheduler.close)
-        return scheduler
-
-    async def runs_at(self, now_s, *schedulers):
-        """Let the schedulers work at a time, and return how many tasks have been enqueued so far."""
-        self._now_s = now_s
-        self.api.log.apply(SetClock(START_MS + 1000 * now_s - self.api.log.now_ms()))
-        for each in schedulers * 3:
-            await asyncio.to_thread(each.tick)
-        return self.api.log.machine.queue("celery").counters.published
-
-    def row(self, queue="celery"):
-        return self.api.log.machine.vhost(0).schedules()[queue]["job"]
-
-
-@asynccontextmanager
-async def serving_beats(scheme, version=versions.KNOWN):
-    async with serving_amqp(version=version) as amqp:
-        address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
-        yield (made := Beats(amqp.api, f"{scheme}://{ADMIN_IN_URL}@{address}"))
-        await asyncio.to_thread(made.close)
-
 
 OVER_GRPC = [pytest.param(each, marks=pytest.mark.slow) for each in (("sybline",), ("sybline", 8))]
 
@@ -417,8 +371,13 @@ async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():
         assert (await beats.runs_at(120, one, other), one.applied + other.applied) == (6, 1)
 
 
-@pytest.mark.parametrize("method", ["tick", "sync"])
-def test_class_with_its_own_loop_or_storage_runs_unchanged_with_a_warning(method, caplog):
-    kind = type("Own", (beat.Scheduler,), {method: lambda _: 1})
+@pytest.mark.parametrize(("period", "runs"), [(3_600, 1), (crontab(minute=0), 0)])
+async def test_deadline_can_be_limited_to_crontabs_as_in_plain_celery(claiming, period, runs):
+    running = claiming.start(period, beat_cron_starting_deadline=60, sybline_deadline_only_for_crontabs=True)
+    assert [await claiming.runs_at(each, running) for each in (10, 4_000)] == [0, runs]
+
+
+def test_class_with_its_own_storage_runs_unchanged_with_a_warning(caplog):
+    kind = type("Own", (beat.Scheduler,), {"sync": lambda _: 1})
     with Beats(None, "memory://") as beats:
         assert (type(beats.start(kind=kind)), "Run only one scheduler" in caplog.text) == (kind, True)

@@ -148,6 +148,12 @@ IS_DUE: Final = Patch(
     "is_due",
     "An application's own `is_due` calls it, and must get the answer on which all schedulers agree.",
 )
+TICK: Final = Patch(
+    "beat",
+    "celery.beat:Scheduler",
+    "tick",
+    "A subclass that calls `DatabaseScheduler.tick(self)` by name skips every class that is put beneath it.",
+)
 DEFAULT_NOW: Final = Patch(
     "beat",
     "celery.beat:ScheduleEntry",

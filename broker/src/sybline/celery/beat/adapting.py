@@ -1,13 +1,14 @@
 """Puts the claims beneath the scheduler that an application has chosen, if that is safe."""
 
-import inspect
 import logging
 import sys
 from typing import Any, Final
 
 from celery import beat
 
+from sybline.celery.beat.own_tick import ObservedTick, redirect_celerys_tick
 from sybline.celery.beat.scheduler import Scheduler
+from sybline.celery.mixins import extend
 from sybline.clock import Clock
 
 _STORAGE: Final = ("schedule", "sync")  # A class with one of its own keeps a history that is unknown here.
@@ -26,17 +27,14 @@ def adapt_scheduler(scheduler: Any, clock: Clock | None = None) -> None:
         base = Scheduler
     if isinstance(scheduler, Scheduler):
         return
-    if base is None or chosen is beat.Scheduler or not _inherits_loop(chosen):
+    if base is None or chosen is beat.Scheduler:
         text = "Run only one scheduler: %s has its own storage or loop, so the broker does not deduplicate its runs"
         log.warning(text, f"{chosen.__module__}.{chosen.__name__}")
         return
     bases = (base,) if issubclass(base, chosen) else (chosen, base)
     scheduler.__class__ = type(chosen.__name__, bases, {"__module__": chosen.__module__})
     scheduler.begin_claiming(scheduler.app, clock)
-
-
-def _inherits_loop(chosen: type) -> bool:
-    """Return whether each `tick` above Celery's calls `super().tick`. Trying one would already send tasks."""
-    classes = chosen.__mro__[: chosen.__mro__.index(beat.Scheduler)]
-    codes = (getattr(inspect.unwrap(vars(each)["tick"]), "__code__", None) for each in classes if "tick" in vars(each))
-    return all(code is not None and {"super", "tick"} <= set(code.co_names) for code in codes)
+    if type(scheduler).tick is not Scheduler.tick:
+        extend(scheduler, ObservedTick)
+        if base is not Scheduler:  # For other classes, our loop would move the times of their intervals.
+            redirect_celerys_tick(base)

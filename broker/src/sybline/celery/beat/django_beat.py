@@ -39,12 +39,12 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         models = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
         return models if self.__only_name is None else models.filter(name=self.__only_name)
 
-    def read_times(self, key: str, record: Record) -> Timetable | None:
-        entry, state = record.entry, record.state
+    def loaded_entries(self) -> Any:
+        return self._schedule or {}
+
+    def known_times(self, entry: Any, *, keeps_multiples: bool) -> Timetable | None:
         if (model := getattr(entry, "model", None)) is None:
             return self.times_of(entry)
-        if model.enabled:
-            self.__read_history(key, record)
         if not model.enabled:
             return _NEVER
         # Each start saves the rows of `beat_schedule`, so the time of that says nothing about their first run.
@@ -53,8 +53,16 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
             and entry.name in self.app.conf.beat_schedule
         ):
             return self.times_of(entry)
-        times = _times_of_row(entry, keeps_multiples=bool(state.sent_unclaimed))
-        if model.one_off and isinstance(times, Starting) and times.first_ms == record.last_ms != state.claimed_ms:
+        return _times_of_row(entry, keeps_multiples=keeps_multiples)
+
+    def read_times(self, key: str, record: Record) -> Timetable | None:
+        entry, state = record.entry, record.state
+        if (model := getattr(entry, "model", None)) is None:
+            return self.times_of(entry)
+        if model.enabled:
+            self.__read_history(key, record)
+        times = self.known_times(entry, keeps_multiples=bool(state.sent_unclaimed))
+        if model.one_off and isinstance(times, Starting) and 0 < times.first_ms == record.last_ms != state.claimed_ms:
             model.total_run_count = 1  # It was skipped, or its scheduler has died. `is_due` disables it.
         return times
 

@@ -12,6 +12,11 @@ from sybline.jobs.schedule_headers import ScheduleState
 from sybline.util.names import shorten_name
 
 
+def schedule_name(entry: Any) -> str:
+    """Return the name of an entry's record."""
+    return shorten_name(str(entry.name), limits.SCHEDULE_NAME_BYTES_MAX)
+
+
 class DeniedError(Exception):
     """The broker has denied a publish. The argument is the schedule's state."""
 
@@ -89,7 +94,7 @@ class Record:
 
     def headers(self, next_ms: int = 0) -> dict[str, Any]:
         return {
-            names.SCHEDULE_HEADER: shorten_name(str(self.entry.name), limits.SCHEDULE_NAME_BYTES_MAX),
+            names.SCHEDULE_HEADER: schedule_name(self.entry),
             names.DUE_HEADER: 0,
             names.NEXT_HEADER: next_ms,
             names.CLOCK_HEADER: self._scheduler.cluster_clock.now_ms(),

@@ -19,6 +19,7 @@ from sybline.jobs import schedule_headers as names
 
 RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
 _DEADLINE_SETTING: Final = "beat_cron_starting_deadline"  # Celery's limit for late runs, in seconds.
+_CRONTABS_ONLY_SETTING: Final = "sybline_deadline_only_for_crontabs"  # Plain Celery limits no other schedule.
 _OUTAGE_MS: Final = 15_000  # Through a shorter interruption, such as a failover, every occurrence is sent.
 _LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
 _REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment has left, before the alert fires.
@@ -34,13 +35,19 @@ class EntryRunner:
         self._scheduler, self.key, self.record = scheduler, key, Record(scheduler, entry)
         self._clock: ClusterClock = scheduler.cluster_clock
         self._schedule = entry.schedule
-        deadline_s = scheduler.app.conf.get(_DEADLINE_SETTING)
-        self._deadline_ms = 0 if deadline_s is None else max(_OUTAGE_MS, int(1000 * float(deadline_s)))
         self.wake_ms = self._failures = 0
         self._refresh_s = self._retry_s = 0.0
         self._owed: tuple[int, int] | None = None  # The last run and wait of an `is_due` that may say yes only once.
         self.is_removed = False
         self.was_first = False  # Its latest step has sent an occurrence.
+
+    @property
+    def _deadline_ms(self) -> int:
+        conf = self._scheduler.app.conf
+        if (deadline_s := conf.get(_DEADLINE_SETTING)) is None:
+            return 0
+        is_exempt = conf.get(_CRONTABS_ONLY_SETTING) and not isinstance(self._schedule, schedules.crontab)
+        return 0 if is_exempt else max(_OUTAGE_MS, int(1000 * float(deadline_s)))
 
     def follow(self, entry: Any) -> None:
         """Take the present entry, or None if it is removed. Celery replaces entries, and also their schedules."""

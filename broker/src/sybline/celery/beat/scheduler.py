@@ -58,6 +58,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         self.cluster_clock = ClusterClock(clock or SystemClock())
         self.claimant, self.entry_runners = uuid(), dict[str, EntryRunner]()
         self.has_claims: bool | None = None  # None until the cluster has responded.
+        self.has_ticked = False  # A subclass may have a loop of its own instead.
 
     def setup_schedule(self) -> None:
         super().setup_schedule()
@@ -67,9 +68,17 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         """Return the due times of an entry, or None if its schedule's class decides by itself."""
         return timetable_of(entry.schedule)
 
+    def known_times(self, entry: Any, *, keeps_multiples: bool) -> Timetable | None:
+        """Like `times_of`, for a subclass whose entries have a history. This reads nothing."""
+        return self.times_of(entry)
+
     def read_times(self, key: str, record: Record) -> Timetable | None:
-        """Like `times_of`, for a subclass whose entries have a history that other schedulers change."""
+        """Like `known_times`, with what other schedulers have added to the history."""
         return self.times_of(record.entry)
+
+    def loaded_entries(self) -> Any:
+        """Return `schedule` without reading it again."""
+        return self.schedule
 
     def is_one_publish(self, record: Record) -> bool:
         """Return whether one task goes to the claim's queue, and nothing is saved. That task can end the claim."""
@@ -92,6 +101,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
+        self.has_ticked = True
         due, others = self._list_ready()
         plain = [each for each in due if each.record.is_one_publish()]
         if len(plain) >= _BATCH_ENTRIES_MIN:
@@ -144,7 +154,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         connection = self.connection
         if not connection.transport_options.get("confirm_publish", True):  # A claim needs its response.
             connection.transport_options = {**connection.transport_options, "confirm_publish": True}
-        connection.ensure_connection(**sending.RECONNECT, timeout=2 * sending.TIMEOUT_S)
+        if self.has_ticked:
+            connection.ensure_connection(**sending.RECONNECT, timeout=2 * sending.TIMEOUT_S)
+        else:  # An error would end the application's own loop.
+            super()._ensure_connected()
         if (link := link_of(connection)) is not None:
             link.check_broker(connection.default_channel)
         return connection

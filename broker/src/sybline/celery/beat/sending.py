@@ -51,7 +51,7 @@ class OccurrenceTasks:
 
     def capture(self, apply: Callable[[], None]) -> None:
         """Call the application's code, and raise if one of its tasks must be sent again."""
-        token = send_hook.set(self._send)
+        token = send_hook.set(self.send)
         try:
             apply()
         except Exception as error:  # That code may raise anything. A failed send takes precedence, and is raised below.
@@ -62,7 +62,8 @@ class OccurrenceTasks:
         if self.error is not None:
             raise self.error
 
-    def _send(self, name: str, options: dict[str, Any], send: Callable[[dict[str, Any]], Any]) -> Any:
+    def send(self, name: str, options: dict[str, Any], send: Callable[[dict[str, Any]], Any]) -> Any:
+        """Send one task of the occurrence. This is a `SendHook`."""
         if self.error is not None:  # A queue that has a later number would drop the retry of the failed task.
             raise self.error
         self.count += 1

@@ -1,0 +1,131 @@
+"""django-celery-beat's scheduler and its subclasses, on a member whose clock the test moves."""
+
+from types import SimpleNamespace
+
+import django
+import pytest
+from celery import Celery, beat
+from django.apps import apps
+from django.conf import settings
+from django.db import connections
+
+from sybline.celery.beat.clock import to_datetime
+from sybline.v1.queues_pb2 import ConfigureScheduleRequest
+from tests.support.admin_cli import ask
+from tests.support.clocked_beats import START_MS, serving_beats
+
+START = to_datetime(START_MS)  # 08:00 UTC.
+
+
+@pytest.fixture(scope="module")
+def _django():
+    if not settings.configured:
+        database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+        settings.configure(INSTALLED_APPS=["django_celery_beat"], DATABASES={"default": database}, TIME_ZONE="UTC")
+        django.setup()
+
+
+@pytest.fixture
+async def site(_django, monkeypatch):
+    """`Beats` with an empty database that all threads share. Django and Celery have the test's clock."""
+    from django_celery_beat import models, schedulers
+
+    def now(*_):
+        return to_datetime(START_MS + 1000 * beats.now_s)
+
+    def add(name="job", **fields):
+        every = None if "crontab" in fields else models.IntervalSchedule.objects.create(every=60, period="seconds")
+        return models.PeriodicTask.objects.create(name=name, task="job", interval=every, **fields)
+
+    (database := connections.create_connection("default")).inc_thread_sharing()
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
+    monkeypatch.setattr(connections, "_connections", SimpleNamespace(default=database))
+    monkeypatch.setattr(schedulers, "Finalize", lambda *_, **__: None)
+    monkeypatch.setattr("django.utils.timezone.now", now)
+    for owner, name in ((Celery, "now"), (schedulers.ModelEntry, "_default_now"), (schedulers, "aware_now")):
+        monkeypatch.setattr(owner, name, now)
+    with database.schema_editor() as editor:
+        for model in apps.get_models():
+            editor.create_model(model)
+    async with serving_beats("amqp") as beats:
+        beats.add, beats.models, beats.database, beats.stock = add, models, database, schedulers.DatabaseScheduler
+        yield beats
+    database.connection.close()
+
+
+async def test_one_off_entry_whose_run_was_skipped_is_disabled(site):
+    row = site.add(one_off=True)
+    await site.runs_at(10, running := site.start(None, kind=site.stock))
+    await ask(
+        site.api.address,
+        "Queues.ConfigureSchedule",
+        ConfigureScheduleRequest(name="celery", schedule="job", paused=True),
+    )
+    assert await site.runs_at(60, running) == 0
+    row.refresh_from_db()
+    assert (row.enabled, site.row().skipped) == (False, 1)
+
+
+def loop_with(send):
+    def tick(self):
+        for entry in list(self.schedule.values()):
+            if entry.is_due()[0]:
+                self.schedule[entry.name] = send(self, entry)
+        return 1
+
+    return tick
+
+
+TICKS = {
+    "parent by name": lambda self: self.parent.tick(self),
+    "super in a helper": lambda self: super(self.parent, self).tick(),
+    "wrapped parent": beat.Scheduler.tick,
+    "apply, then reserve": loop_with(lambda self, x: [self.apply_entry(x, self.producer), self.reserve(x)][1]),
+    "reserve, then apply": loop_with(
+        lambda self, x: [new := self.reserve(x), self.apply_async(new, self.producer, False)][0]
+    ),
+    "send_task": loop_with(lambda self, x: [self.app.send_task(x.task, producer=self.producer), self.reserve(x)][1]),
+}
+
+
+def with_tick(base, tick):
+    class Own(type("Parent", (base,), {})):
+        ticks = 0
+
+        def tick(self):
+            self.ticks += 1
+            return tick(self)
+
+    [Own.parent] = Own.__bases__
+    return Own
+
+
+@pytest.mark.parametrize("has_database", [True, False])
+@pytest.mark.parametrize("tick", TICKS)
+async def test_own_tick_is_called_and_two_schedulers_send_each_run_once(site, tick, has_database):
+    site.add()
+    kind = with_tick(site.stock if has_database else beat.Scheduler, TICKS[tick])
+    both = [site.start(None if has_database else 60, kind=kind) for _ in range(2)]
+    assert [await site.runs_at(each, *both) for each in (10, 61, 90, 122, 183)] == [0, 1, 1, 2, 3]
+    assert [each.ticks for each in both] == [15, 15]
+
+
+async def test_tick_that_names_its_parent_lists_the_next_run_and_can_hold_it_back(site):
+    site.add()
+    running = site.start(None, kind=with_tick(site.stock, lambda self: site.now_s == 60 or site.stock.tick(self)))
+    assert [await site.runs_at(each, running) for each in (10, 60, 61)] == [0, 0, 1]
+    assert site.row().next_ms == START_MS + 120_000
+
+
+async def test_extra_runs_of_an_own_loop_are_ordinary_tasks(site):
+    site.now_s = 30
+    site.add()
+    kind = with_tick(site.stock, lambda self: self.apply_entry(self.schedule["job"], self.producer))
+    assert await site.runs_at(70, site.start(None, kind=kind)) == 3
+
+
+async def test_own_loop_with_a_fast_clock_loses_no_run(site, caplog):
+    site.add()
+    running = site.start(None, skew_s=600, kind=with_tick(site.stock, TICKS["apply, then reserve"]))
+    site.callback(running.app.pool.force_close_all)
+    assert (await site.runs_at(61, running), "correct this clock" in caplog.text) == (1, True)
