@@ -28,16 +28,18 @@ class Beats(ExitStack):
         setup(
             app := Celery(broker=self._url, set_as_current=False, beat_schedule=entries, result_expires=0, **settings)
         )
-        clock = SimpleNamespace(monotonic_s=lambda: self.now_s, wall_ms=lambda: START_MS + 1000 * (self.now_s + skew_s))
+        clock = SimpleNamespace(
+            monotonic_s=lambda: self.now_s, wall_ms=lambda: START_MS + int(1000 * (self.now_s + skew_s))
+        )
         adapt_scheduler(scheduler := kind(app, clock=clock), clock)
         self.callback(scheduler.close)
         return scheduler
 
-    async def runs_at(self, now_s, *schedulers):
+    async def runs_at(self, now_s, *schedulers, ticks=3):
         """Let the schedulers work at a time, and return how many tasks have been enqueued so far."""
         self.now_s = now_s
-        self.api.log.apply(SetClock(START_MS + 1000 * now_s - self.api.log.now_ms()))
-        for each in schedulers * 3:
+        self.api.log.apply(SetClock(START_MS + int(1000 * now_s) - self.api.log.now_ms()))
+        for each in schedulers * ticks:
             await asyncio.to_thread(each.tick)
         queue = self.api.log.machine.queue("celery")
         return queue.counters.published if queue else 0

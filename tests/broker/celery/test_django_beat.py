@@ -8,7 +8,9 @@ from celery import Celery, beat
 from django.apps import apps
 from django.conf import settings
 from django.db import connections
+from django.test.utils import CaptureQueriesContext
 
+from sybline.celery.beat import distant_entries
 from sybline.celery.beat.clock import to_datetime
 from sybline.v1.queues_pb2 import ConfigureScheduleRequest
 from tests.support.admin_cli import ask
@@ -129,3 +131,58 @@ async def test_own_loop_with_a_fast_clock_loses_no_run(site, caplog):
     running = site.start(None, skew_s=600, kind=with_tick(site.stock, TICKS["apply, then reserve"]))
     site.callback(running.app.pool.force_close_all)
     assert (await site.runs_at(61, running), "correct this clock" in caplog.text) == (1, True)
+
+
+def add_idle(site, count, hour):
+    """Add daily entries. The package itself loads only those within two hours."""
+    daily = site.models.CrontabSchedule.objects.create(minute=0, hour=hour)
+    return [site.add(f"customer {each}", crontab=daily) for each in range(count)]
+
+
+def next_hours(site):
+    rows = site.api.log.machine.vhost(0).schedules()["celery"]
+    return [row.next_ms and to_datetime(row.next_ms).hour for _, row in sorted(rows.items())]
+
+
+@pytest.mark.parametrize("hour", [9, 20])
+async def test_due_runs_are_punctual_while_idle_entries_are_announced(site, hour):
+    class Slow(site.stock):
+        def is_due(self, entry):
+            site.now_s += 0.25 * (entry.name != "job")
+            return super().is_due(entry)
+
+        def apply_entry(self, entry, producer=None):
+            sent_s.append(site.now_s)
+
+    add_idle(site, 12, hour)
+    site.add(start_time=START)
+    site.models.IntervalSchedule.objects.update(every=1)
+    sent_s, running = [], site.start(None, kind=Slow)
+    while site.now_s < 3:
+        await site.runs_at(site.now_s, running, ticks=1)
+    assert [at_s - due_s <= 0.25 for due_s, at_s in enumerate(sent_s)] == [True] * 3
+
+
+@pytest.mark.parametrize("hour", [9, 20])
+async def test_edit_costs_no_query_for_each_row_and_builds_no_distant_entry_again(site, hour):
+    edited, *_ = add_idle(site, 20, hour)
+    await site.runs_at(10, running := site.start(None, kind=site.stock))
+    untouched = running.schedule["customer 1"]
+    edited.args = "[1]"
+    edited.save()
+    with CaptureQueriesContext(site.database) as queries:
+        await site.runs_at(20, running)
+    assert (len(queries) < 15, running.schedule["customer 0"].args) == (True, [1])
+    assert (running.schedule["customer 1"] is untouched) == (hour == 20)
+
+
+async def test_distant_entries_are_listed_followed_and_caught_up_in_pages(site, monkeypatch):
+    monkeypatch.setattr(distant_entries, "_PAGE_ROWS", 2)
+    first, *_ = add_idle(site, 6, 20)
+    await site.runs_at(10, running := site.start(None, kind=site.stock))
+    assert next_hours(site) == [20] * 6
+    site.models.CrontabSchedule.objects.update(hour=21)
+    first.delete()
+    await site.runs_at(20, running)
+    assert next_hours(site) == [0] + [21] * 5
+    assert await site.runs_at(86_400, site.start(None, kind=site.stock)) == 5

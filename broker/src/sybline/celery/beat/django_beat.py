@@ -1,6 +1,7 @@
 """Lets any number of django-celery-beat's schedulers run. Its classes still read, save and disable the entries."""
 
 import math
+from collections.abc import Callable, Collection
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
 from sybline.celery import patches
 from sybline.celery.beat.clock import to_datetime
+from sybline.celery.beat.distant_entries import DistantEntries, read_versions, row_name
 from sybline.celery.beat.record import Record
 from sybline.celery.beat.scheduler import Scheduler
 from sybline.celery.beat.timetables import SOLAR_MARGIN_MS, Interval, Solar, Starting, Timetable, timetable_of
@@ -26,18 +28,58 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
     """Takes the due times from the history in an entry's row, and saves each run before its claim ends."""
 
     _schedule: dict[str, Any] | None
-    __only_name: str | None = None
+    __narrow: Callable[[Any], Any] | None = None  # Changes the query while the application's class reads entries.
     __is_sending = False
 
     def begin_claiming(self, app: Any, clock: Clock | None = None) -> None:
         super().begin_claiming(app, clock)
-        if self._schedule is not None:  # The package's own query has left some out.
-            self._schedule = self.all_as_schedule() | self._schedule
+        self.__distant = DistantEntries()
+        if self._schedule is not None:  # The package has already read those that are due soon.
+            self.__add_distant(self.__survey(self.all_as_schedule, reads_near=False))
 
     def enabled_models_qs(self) -> Any:
         """Include the crontabs of other hours, which the package leaves out, so that they are listed and caught up."""
-        models = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
-        return models if self.__only_name is None else models.filter(name=self.__only_name)
+        rows = self.Model.objects.enabled().exclude(clocked__clocked_time__gt=timezone.now() + _CLOCKED_HORIZON)
+        return rows if self.__narrow is None else self.__narrow(rows)
+
+    def __read(self, read: Callable[[], Any], narrow: Callable[[Any], Any]) -> Any:
+        """Call `read` with another query. Only the application's class knows where the rows are, as in which schema."""
+        outer, self.__narrow = self.__narrow, narrow
+        try:
+            return read()
+        finally:
+            self.__narrow = outer
+
+    def __read_named(self, names: Collection[str]) -> Any:
+        return self.__read(self.all_as_schedule, lambda rows: rows.filter(name__in=names))
+
+    def __survey(self, read: Callable[[], Any], *, reads_near: bool) -> dict[str, Any]:
+        """Call `read` with the package's own query, or an empty one. Return the versions of the distant rows."""
+        versions: dict[str, Any] = {}
+
+        def narrow(rows: Any) -> Any:
+            near = DatabaseScheduler.enabled_models_qs(self)
+            versions.update(read_versions(rows.exclude(pk__in=near.values("pk"))))
+            return near if reads_near else near.none()
+
+        self.__read(read, narrow)
+        return versions
+
+    def __add_distant(self, versions: dict[str, Any]) -> None:
+        self.__distant.follow(versions)
+        self._schedule = self.__distant.entries | self.loaded_entries()
+        self.load_more_entries()
+
+    def load_more_entries(self) -> bool:
+        if page := self.__distant.next_page():
+            self._schedule = self.__distant.add(page, self.__read_named(page)) | self.loaded_entries()
+        return bool(page)
+
+    def is_loading(self, entry: Any) -> bool:
+        return row_name(entry) in self.__distant.unread
+
+    def has_own_is_due(self, entry: Any) -> bool:
+        return type(self).is_due is not DatabaseEntries.is_due or type(entry).is_due is not ModelEntry.is_due
 
     def loaded_entries(self) -> Any:
         return self._schedule or {}
@@ -59,7 +101,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         entry, state = record.entry, record.state
         if (model := getattr(entry, "model", None)) is None:
             return self.times_of(entry)
-        if model.enabled:
+        if model.enabled and not _is_idle(record, self.cluster_clock.now_ms()):
             self.__read_history(key, record)
         times = self.known_times(entry, keeps_multiples=bool(state.sent_unclaimed))
         if model.one_off and isinstance(times, Starting) and 0 < times.first_ms == record.last_ms != state.claimed_ms:
@@ -71,14 +113,8 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         entry, model = record.entry, record.entry.model
         if type(entry).save is ModelEntry.save:
             row = type(model)._default_manager.filter(pk=model.pk).first()
-        elif _is_idle(record, self.cluster_clock.now_ms()):  # The search below may cost a query for each schema.
-            return
-        else:  # Only the subclass knows where the row is, for example in which schema.
-            self.__only_name = model.name
-            try:
-                row = getattr(self.all_as_schedule().get(key), "model", None)
-            finally:
-                self.__only_name = None
+        else:
+            row = getattr(self.__read_named([model.name]).get(key), "model", None)
         model.enabled = row is not None and row.enabled
         if row is not None and model.enabled:
             if row.last_run_at is None:
@@ -111,7 +147,12 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
 
     @property
     def schedule(self) -> Any:
-        return self._schedule if self.__is_sending else super().schedule  # A reload would forget the unsaved run.
+        if not self.__is_sending:  # A reload would forget the unsaved run.
+            before = self._schedule
+            versions = self.__survey(lambda: super(DatabaseEntries, self).schedule, reads_near=True)
+            if self._schedule is not before:
+                self.__add_distant(versions)
+        return self._schedule
 
     def sync(self) -> None:
         if not self.__is_sending:  # No scheduler would take over a run that is saved.

@@ -35,11 +35,13 @@ class EntryRunner:
         self._scheduler, self.key, self.record = scheduler, key, Record(scheduler, entry)
         self._clock: ClusterClock = scheduler.cluster_clock
         self._schedule = entry.schedule
-        self.wake_ms = self._failures = 0
+        self.wake_ms = self._failures = 0  # The former is when it may be due next, as far as that is known.
+        self._is_stale = True  # It has a step to take before then, which can wait for due entries.
         self._refresh_s = self._retry_s = 0.0
         self._owed: tuple[int, int] | None = None  # The last run and wait of an `is_due` that may say yes only once.
         self.is_removed = False
         self.was_first = False  # Its latest step has sent an occurrence.
+        self._estimate()
 
     @property
     def _deadline_ms(self) -> int:
@@ -50,14 +52,34 @@ class EntryRunner:
         return 0 if is_exempt else max(_OUTAGE_MS, int(1000 * float(deadline_s)))
 
     def follow(self, entry: Any) -> None:
-        """Take the present entry, or None if it is removed. Celery replaces entries, and also their schedules."""
-        if entry is None or entry.schedule is not self._schedule:
-            self.wake_ms, self.is_removed = 0, entry is None
-        if entry is not None:
-            self.record.entry, self._schedule = entry, entry.schedule
+        """Take the present entry. Celery replaces entries, and also their schedules."""
+        self.record.entry = entry
+        if entry.schedule is not self._schedule:
+            self._schedule, before_ms, was_stale = entry.schedule, self.wake_ms, self._is_stale
+            self._estimate()
+            self._is_stale = was_stale or self.wake_ms != before_ms or self._scheduler.has_own_is_due(entry)
+
+    def remove(self, *, is_certain: bool) -> None:
+        """Stop running an entry that has left the schedule. If it is only being read again, keep what is known."""
+        self.wake_ms, self._is_stale, self.is_removed = 0, True, is_certain
+
+    def due_in_s(self, now_ms: int, now_s: float) -> float:
+        """Return the time until it may have a run to send."""
+        return max(self._retry_s - now_s, (self.wake_ms - now_ms) / 1000) if self.wake_ms else math.inf
 
     def wait_s(self, now_ms: int, now_s: float) -> float:
-        return max(self._retry_s - now_s, min((self.wake_ms - now_ms) / 1000, self._refresh_s - now_s))
+        """Return the time until its next step."""
+        step_s = 0 if self._is_stale else min((self.wake_ms - now_ms) / 1000, self._refresh_s - now_s)
+        return max(self._retry_s - now_s, step_s)
+
+    def _estimate(self) -> None:
+        """Take the next time from what is in memory, so that a due entry is found without a step for all others."""
+        record, self._is_stale = self.record, True
+        try:
+            times = self._scheduler.known_times(record.entry, keeps_multiples=bool(record.state.sent_unclaimed))
+            self.wake_ms = self._first_pending_ms(times, self._clock.now_ms()) if times else 0
+        except Exception:  # noqa: BLE001 - its next step meets the same error, and logs it
+            self.wake_ms = 0
 
     def attempt(self) -> bool:
         """Take the next step. Return False if other entries would fail too."""
@@ -88,7 +110,7 @@ class EntryRunner:
         if state == self.record.state:
             self._retry_s = self._clock.monotonic_s() + _POLL_S
         self.record.learn(state)
-        self.wake_ms = 0
+        self._estimate()
         return True
 
     def _step(self) -> None:
@@ -115,7 +137,9 @@ class EntryRunner:
                 record.announce(last_ms=record.state.due_ms or self._last_run_ms())
         elif not record.has_next(due_ms):
             record.announce(due_ms)
-        self.wake_ms = wake_ms
+        self.wake_ms, self._is_stale = wake_ms, False
+        if not wake_ms:
+            self._estimate()
         if is_refresh:
             self._refresh_s = self._clock.monotonic_s() + _REFRESH_S
 

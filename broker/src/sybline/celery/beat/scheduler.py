@@ -1,10 +1,10 @@
 """A beat scheduler of which any number can run. One claims an occurrence, and calls `apply_entry` (ADR-0057)."""
 
 import logging
+import math
 import random
 from collections import deque
 from collections.abc import Iterator
-from itertools import chain
 from typing import Any, Final
 
 from celery import Celery, Task, beat, uuid
@@ -25,6 +25,7 @@ from sybline.clock import Clock, SystemClock
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 _SLEEP_S_MAX: Final = 5.0
+_IDLE_WORK_S_MAX: Final = 1.0  # Then the entries are read again, of which a new one may be due.
 _BATCH_ENTRIES_MIN: Final = 100  # Fewer are sent within about a second anyway.
 log = logging.getLogger(__name__)
 
@@ -80,6 +81,18 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         """Return `schedule` without reading it again."""
         return self.schedule
 
+    def load_more_entries(self) -> bool:
+        """Add a page to `schedule`, if a subclass reads it in pages. Return whether there was one."""
+        return False
+
+    def is_loading(self, entry: Any) -> bool:
+        """Return whether an entry that has left `schedule` may return with a later page."""
+        return False
+
+    def has_own_is_due(self, entry: Any) -> bool:
+        """Return whether the application's code may decide otherwise than the entry's times."""
+        return True
+
     def is_one_publish(self, record: Record) -> bool:
         """Return whether one task goes to the claim's queue, and nothing is saved. That task can end the claim."""
         task, app = self.app.tasks.get(record.entry.task), self.app
@@ -102,32 +115,50 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
         self.has_ticked = True
-        due, others = self._list_ready()
+        self._follow_entries()
+        due = self._list_due()
         plain = [each for each in due if each.record.is_one_publish()]
         if len(plain) >= _BATCH_ENTRIES_MIN:
             self._send_batch(plain)
-            due, others = self._list_ready()
-        for runner in chain(_share_work(due), others):
-            if not runner.attempt():
-                return RETRY_S[0]
+            self._follow_entries()
+            due = self._list_due()
+        if not all(each.attempt() for each in _share_work(due)):
+            return RETRY_S[0]
+        if self.load_more_entries():  # They come before other idle work, because one may have missed a run.
+            return 0.0
+        if not all(each.attempt() for each in self._idle_work()):
+            return RETRY_S[0]
         now_ms, now_s = self.cluster_clock.now_ms(), self.cluster_clock.monotonic_s()
         waits_s = (each.wait_s(now_ms, now_s) for each in self.entry_runners.values())
         return float(max(0.0, min(self.max_interval, _SLEEP_S_MAX, *waits_s)))
 
-    def _list_ready(self) -> tuple[list[EntryRunner], list[EntryRunner]]:
-        """Follow the present entries. Return those whose time has come, and those that have another step to take."""
-        clock, runners, entries = self.cluster_clock, self.entry_runners, self.schedule
-        if clock.has_stepped():
+    def _follow_entries(self) -> None:
+        """Give each present entry a runner. This calls neither the broker nor the database for an entry."""
+        runners, entries = self.entry_runners, self.schedule
+        if self.cluster_clock.has_stepped():
             runners.clear()
         for key, entry in entries.items():
             if key not in runners or runners[key].is_removed:
                 runners[key] = EntryRunner(self, key, entry)
-        for key, runner in runners.items():
-            runner.follow(entries.get(key))
+            runners[key].follow(entry)
+        for key in runners.keys() - entries.keys():
+            runners[key].remove(is_certain=not self.is_loading(runners[key].record.entry))
+
+    def _list_due(self) -> list[EntryRunner]:
+        now_ms, now_s = self.cluster_clock.now_ms(), self.cluster_clock.monotonic_s()
+        return [x for x in self.entry_runners.values() if 0 < x.wake_ms <= now_ms and x.wait_s(now_ms, now_s) <= 0]
+
+    def _idle_work(self) -> Iterator[EntryRunner]:
+        """Yield the entries that have a record to read or correct, until another one is due. Yield at least one."""
+        clock, runners = self.cluster_clock, self.entry_runners.values()
         now_ms, now_s = clock.now_ms(), clock.monotonic_s()
-        ready = [each for each in runners.values() if each.wait_s(now_ms, now_s) <= 0]
-        due = [each for each in ready if 0 < each.wake_ms <= now_ms]
-        return due, [each for each in ready if not 0 < each.wake_ms <= now_ms]
+        idle = [each for each in runners if not 0 < each.wake_ms <= now_ms and each.wait_s(now_ms, now_s) <= 0]
+        free_s = min((each.due_in_s(now_ms, now_s) for each in runners), default=math.inf) if idle else 0
+        for runner in sorted(idle, key=lambda each: each.wake_ms):
+            yield runner
+            free_s = min(free_s, _IDLE_WORK_S_MAX, runner.due_in_s(now_ms, now_s))
+            if clock.monotonic_s() > now_s + max(0, free_s):
+                return
 
     def _send_batch(self, due: list[EntryRunner]) -> None:
         """Claim each occurrence while the task of the previous one awaits its confirm."""
