@@ -19,17 +19,20 @@ ALLOWED_IMPORTS = {
     "sybline.celery": BARE | {"amqp", "billiard", "celery", "kombu"},
     "sybline.cli": BARE | {"rich", "shtab"},
     "sybline.dramatiq": BARE | {"dramatiq", "pika"},
+    "sybline.testing.fixtures": BARE | {"celery", "dramatiq", "kombu", "pika", "pytest"},
     "sybline.tracing": BARE | {"opentelemetry"},
 }
 # The commands for which docs/administration.md asks for sybline[broker]. They import its packages only when they run.
 BROKER_COMMANDS = re.compile(
-    r"sybline\.cli\.(dev|commands\.(backup|config_check|console|definition|log_files|move|recover|reset_admin|serve|tls))"
+    r"sybline\.cli\.(dev\.(?!processes)|"
+    r"commands\.(backup|config_check|console|definition|log_files|move|recover|reset_admin|serve|tls))"
 )
 # The other commands use these only beside a member, or for `--output yaml`.
 OPTIONAL_IMPORTS = (
     ("sybline.cli.arguments", "sybline.config"),
     ("sybline.cli.connection", "sybline.config"),
     ("sybline.cli.connection", "sybline.config.tls_settings"),
+    ("sybline.testing", "sybline.testing.member"),  # Only for the in-process broker.
     ("sybline.cli.output", "yaml"),
     ("sybline.celery.beat.django_beat", "django"),  # Only if the scheduler is django-celery-beat's.
     ("sybline.celery.beat.django_beat", "django_celery_beat"),

@@ -68,7 +68,7 @@ class _CrossThreadTask(Generic[T]):
 class LoopThread:
     """An event loop in a thread, which runs coroutines for other threads."""
 
-    def __init__(self) -> None:
+    def __init__(self, new_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop) -> None:
         self._process = forks.detect_fork()
         self._calls: deque[Callable[[], object]] = deque()
         self._is_woken = self._is_stopping = False
@@ -79,7 +79,7 @@ class LoopThread:
             self._loop = green.NativeLoop()
             green.start_native_thread(self._run_loop)
         else:
-            self._loop = asyncio.new_event_loop()
+            self._loop = new_loop()
             self._thread = threading.Thread(target=self._run_loop, name="sybline", daemon=True)
             self._thread.start()
 

@@ -11,11 +11,6 @@ from typing import Final
 from sybline.client.access import Access
 from sybline.client.broker import Broker
 
-try:
-    from sybline.testing.member import USER, MemoryMember
-except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(f"{error}: install sybline[broker]", name=error.name) from error
-
 __all__ = ["broker"]
 
 _TIMEOUT_S: Final = 10.0
@@ -28,5 +23,10 @@ def broker(*, vhost: str = "", timeout: float = _TIMEOUT_S) -> Broker:
         vhost: A virtual host to create and use. Default: the default one.
         timeout: Seconds that a call may take.
     """
+    try:  # The fixtures of this package need only the client.
+        from sybline.testing.member import USER, MemoryMember
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(f"{error}: install sybline[broker]", name=error.name) from error
+
     access = Access(("memory:0",), USER, "", token=USER, vhost=vhost)
     return Broker(access, timeout=timeout, open_channel=lambda *_: MemoryMember(vhost))

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from sybline.testing.member_process import FixtureMember, running_member
+from sybline.testing.member_process import FixtureMember, open_member
 from sybline.testing.queued_jobs import Job
 from sybline.testing.virtual_host import VirtualHost, temporary_vhost
 
@@ -16,8 +16,8 @@ __all__ = ["FixtureMember", "Job", "VirtualHost", "sybline_member", "sybline_vho
 
 @pytest.fixture(scope="session")
 def sybline_member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FixtureMember]:
-    """A real member on free ports, for all tests of this pytest process."""
-    with running_member(tmp_path_factory.mktemp("sybline")) as member:
+    """A real member on free ports, for all tests of this pytest process, or that of `SYBLINE_TEST_URL`."""
+    with open_member(tmp_path_factory.mktemp("sybline")) as member:
         yield member
 
 

@@ -3,9 +3,12 @@
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import product
 from typing import Any, Final
 
 import pytest
+
+from sybline.testing.job_names import JobNames
 
 # They override every other source of Celery's settings, and workers in child processes inherit them.
 _CELERY_VARIABLES: Final = ("CELERY_BROKER_URL", "CELERY_BROKER_READ_URL", "CELERY_BROKER_WRITE_URL")
@@ -13,9 +16,19 @@ _WAKE_S: Final = 0.1
 
 
 @contextmanager
-def celery_at(app: Any, url: str) -> Iterator[None]:
+def celery_at(app: Any, url: str, names: JobNames) -> Iterator["ThreadWorkers"]:
     """Let an application use this broker for the duration of a block."""
     from celery.contrib.testing.worker import test_worker_started
+    from celery.signals import after_task_publish
+
+    workers = ThreadWorkers(app)
+
+    def on_sent(sender: str, **_: Any) -> None:
+        names.seen.add(sender)
+
+    def list_tasks() -> list[str]:
+        app.loader.import_default_modules()  # As a worker does. A sender may not have imported them all.
+        return list(app.tasks)
 
     for name, effect in (("task_always_eager", "no task would be sent"), ("broker_use_ssl", "the member has no TLS")):
         if app.conf[name]:
@@ -25,18 +38,45 @@ def celery_at(app: Any, url: str) -> Iterator[None]:
             patch.setenv(name, url)
         _forget_connections(app)
         pool = app.pool
-        test_worker_started.connect(_keep_awake)
+        test_worker_started.connect(workers.on_started)
+        after_task_publish.connect(on_sent)
+        names.registries += [lambda: app.tasks, list_tasks]
         try:
-            yield
+            yield workers
         finally:
-            test_worker_started.disconnect(_keep_awake)
+            test_worker_started.disconnect(workers.on_started)
+            workers.restore_queues()
+            after_task_publish.disconnect(on_sent)
             pool.force_close_all()
             _forget_connections(app)
 
 
-def _keep_awake(consumer: Any, **_: Any) -> None:
-    """An idle worker sleeps for ten seconds at a time, which is as long as `start_worker` waits for it to stop."""
-    consumer.timer.call_repeatedly(_WAKE_S, lambda: None)
+class ThreadWorkers:
+    """The workers that a test starts with Celery's `start_worker`."""
+
+    def __init__(self, app: Any) -> None:
+        self._app, self._consumers, self._added = app, list[Any](), set[str]()
+
+    def on_started(self, consumer: Any, **_: Any) -> None:
+        # An idle worker sleeps for ten seconds at a time, which is as long as `start_worker` waits for it to stop.
+        consumer.timer.call_repeatedly(_WAKE_S, lambda: None)
+        if consumer.app.amqp is self._app.amqp:
+            self._consumers.append(consumer)
+
+    def take_routed(self, busy: set[str]) -> None:
+        """Consume the queues with work if the workers have none of them, unless the test has chosen their queues."""
+        from celery.bootsteps import RUN
+
+        queues, running = self._app.amqp.queues, [each for each in self._consumers if each.blueprint.state == RUN]
+        if queues._consume_from is None and not any(x.task_consumer.consuming_from(q) for x in running for q in busy):
+            for consumer, name in product(running, busy & queues.keys()):
+                self._added.add(name)
+                consumer.call_soon(consumer.add_task_queue, name)
+
+    def restore_queues(self) -> None:
+        """Keep the added queues from the workers of later tests."""
+        for name in self._added:
+            self._app.amqp.queues.consume_from.pop(name, None)
 
 
 def _forget_connections(app: Any) -> None:

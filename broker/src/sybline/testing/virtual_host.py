@@ -10,15 +10,19 @@ from sybline.addresses import format_amqp_url
 from sybline.client.access import Access
 from sybline.client.connection import Connection
 from sybline.client.filters import build_filter
+from sybline.client.http2 import Http2Channel
 from sybline.client.listing import list_all
 from sybline.client.loop_thread import LoopThread
-from sybline.testing.frameworks import celery_at, dramatiq_at
+from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at
+from sybline.testing.job_names import JobNames
 from sybline.testing.member_process import FixtureMember
 from sybline.testing.queued_jobs import STATES, Job, read_jobs
+from sybline.testing.real_time import RealTimeLoop
 from sybline.v1 import queues_pb2, vhosts_pb2
 
 _TIMEOUT_S: Final = 30.0
 _POLL_S: Final = 0.05
+_POLLS_BEFORE_ROUTED: Final = 5
 
 
 class VirtualHost:
@@ -28,6 +32,7 @@ class VirtualHost:
         name: The name of the virtual host.
         amqp_url: Its URL for AMQP clients, with the administrator's login.
         url: The same for `sybline.connect`, and for Celery's transport `sybline://`.
+        known_names: A set to which a test can add the job names of other applications.
     """
 
     def __init__(self, member: FixtureMember, stack: ExitStack) -> None:
@@ -35,8 +40,13 @@ class VirtualHost:
         login = member.username, member.password
         self.amqp_url = format_amqp_url(member.amqp_address, *login, has_tls=False, virtual_host=self.name)
         self.url = "sybline" + self.amqp_url.removeprefix("amqp").replace(member.amqp_address, member.address)
-        self._stack, self._loop = stack, LoopThread()
-        self._connection = Connection(Access((member.address,), *login), timeout_s=_TIMEOUT_S, call_s=_TIMEOUT_S)
+        self._stack, self._loop = stack, LoopThread(RealTimeLoop)
+        self._names, self._workers = JobNames(), list[ThreadWorkers]()
+        self.known_names = self._names.seen
+        # grpcio would take its deadlines from the wall clock, which a test may have set back.
+        self._connection = Connection(
+            Access((member.address,), *login), timeout_s=_TIMEOUT_S, call_s=_TIMEOUT_S, open_channel=Http2Channel
+        )
         run, call = self._loop.run, self._connection.call
         stack.callback(self._loop.stop)
         stack.callback(run, self._connection.close)
@@ -49,11 +59,12 @@ class VirtualHost:
         Raises:
             ValueError: The application is in eager mode, or requires TLS.
         """
-        self._stack.enter_context(celery_at(app, self.amqp_url))
+        self._workers.append(self._stack.enter_context(celery_at(app, self.amqp_url, self._names)))
 
     def use_dramatiq(self, broker: Any) -> None:
         """Connect a `SyblineBroker` to this virtual host until the test ends."""
         self._stack.enter_context(dramatiq_at(broker, self.amqp_url))
+        self._names.registries.append(broker.get_declared_actors)
 
     def jobs(self, name: str | None = None, *, state: str | None = None) -> list[Job]:
         """Return the jobs that are not done, by the name of their queue, and then in its order.
@@ -61,12 +72,22 @@ class VirtualHost:
         Args:
             name: Only those of this task or actor, by its full name.
             state: Only those that are "waiting", "scheduled", "running", "retrying" or "failed".
+
+        Raises:
+            ValueError: The application has no task or actor of this name.
         """
+        found = self._find_jobs(name, state)
+        if name is not None:
+            self._names.check(name)
+        return found
+
+    def _find_jobs(self, name: str | None, state: str | None) -> list[Job]:
         if state is not None and state not in STATES:
             raise ValueError(f"state must be one of {', '.join(STATES)}, not {state!r}")
         if not isinstance(name, str | None):
             raise TypeError(f"name must be a string, such as `task.name`, not {name!r}")
-        found = (job for queue in self._list_queues() for job in self._loop.run(read_jobs, self._call, queue))
+        found = [job for queue in self._list_queues() for job in self._loop.run(read_jobs, self._call, queue)]
+        self._names.seen.update(job.name for job in found)
         return [job for job in found if name in (None, job.name) and state in (None, job.state)]
 
     def wait_for_jobs(
@@ -76,16 +97,26 @@ class VirtualHost:
 
         Raises:
             TimeoutError: That did not happen within `timeout` seconds. The text lists all jobs.
+            ValueError: `count` is 0, and the application has no task or actor of this name.
         """
         before = None
-        for _ in range(int(timeout / _POLL_S) + 2):  # A test may have frozen the clock.
+        for poll in range(int(timeout / _POLL_S) + 2):  # A test may have frozen the clock.
             # Queues are read one by one, so a single pass can miss a job that moves between them.
-            if len(found := self.jobs(name, state=state)) == count == before:
+            if len(found := self._find_jobs(name, state)) == count == before:
+                if name is not None:
+                    self._names.check(name)
                 return found
             before = len(found)
+            if before != count and poll and poll % _POLLS_BEFORE_ROUTED == 0:
+                self._run_routed()
             time.sleep(_POLL_S)
         listed = "".join(f"\n  {job}" for job in self.jobs()) or " none"
         raise TimeoutError(f"found {before} matching jobs instead of {count} after {timeout:g} s; all jobs:{listed}")
+
+    def _run_routed(self) -> None:
+        """Let idle workers take routed tasks. Unless a test waits in vain, it may expect those to stay queued."""
+        for workers in self._workers:
+            workers.take_routed({job.queue for job in self.jobs() if job.state in ("waiting", "running")})
 
     def run_now(self, name: str | None = None) -> int:
         """Make the jobs due that wait for a countdown, a debounce or a retry, and return how many.
@@ -102,6 +133,8 @@ class VirtualHost:
                 if response.progress.complete:
                     break
                 request.cursor = response.progress.cursor
+        if name is not None and not released:
+            self._names.check(name, is_strict=False)
         return released
 
     def _list_queues(self) -> list[str]:

@@ -27,7 +27,7 @@ STEADY_S = 30.0  # a member that ran for this time is started again after the sh
 TAIL_BYTES = 4096
 TAIL_CHARACTERS_MAX = 300
 
-_COMMAND = (sys.executable, "-P", "-m", "sybline", "serve", "--stop-with-stdin")
+OWN_PROGRAM = (sys.executable, "-P", "-m", "sybline")
 
 
 class MemberExited(Exception):
@@ -47,6 +47,7 @@ class MemberPlan:
     log_path: Path
     environment: Mapping[str, str]
     ca_path: Path | None = None  # of the CA to trust; None without TLS
+    program: tuple[str, ...] = OWN_PROGRAM
 
     @property
     def http_url(self) -> str:
@@ -99,7 +100,9 @@ class RunningMember:
         self._started_s = asyncio.get_running_loop().time()
         with self.plan.log_path.open("ab") as log:
             self._process = await asyncio.create_subprocess_exec(
-                *_COMMAND,
+                *self.plan.program,
+                "serve",
+                "--stop-with-stdin",
                 stdin=PIPE,
                 stdout=log,
                 stderr=log,
