@@ -39,6 +39,9 @@ async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
             await log_in(page)
             await page.get_by_text("slower").wait_for()
             faults += await find_faults(page, "jobs")
+            for name in ("Overview", "Queues", "Jobs", "Dead letters", "Schedules"):
+                box = await page.locator("#nav").get_by_role("link", name=name).bounding_box()
+                assert 0 <= box["x"] <= PHONE["width"] - box["width"], f"a phone's bar lacks {name}"
             await page.get_by_role("link", name="Failed").first.click()
             await page.get_by_label("Select message 1", exact=True).check()
             await page.get_by_label("Search all queues").fill("state:")

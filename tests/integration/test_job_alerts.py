@@ -179,3 +179,19 @@ def test_alerts_wait_out_what_is_normal(tmp_path):
     (tmp_path / "hours.yaml").write_text(json.dumps({"rule_files": [str(rules)], "tests": tests}))
     program = shutil.which("promtool") or needs.missing("no promtool in PATH")
     subprocess.run([program, "test", "rules", tmp_path / "hours.yaml"], check=True)
+
+
+def test_alerts_are_silent_without_an_operator_and_report_one_that_has_gone(tmp_path):
+    program = shutil.which("promtool") or needs.missing("no promtool in PATH")
+    firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    gone = [{"labels": '{alertname="SyblineOperatorNobodyActs"}', "value": 1}]
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": series,
+            "promql_expr_test": [{"expr": firing, "eval_time": "1h", "exp_samples": alerts}],
+        }
+        for series, alerts in (([], []), ([{"series": "sybline_operator_acts", "values": "1 1"}], gone))
+    ]
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
+    subprocess.run([program, "test", "rules", tmp_path / "test.json"], check=True, timeout=60)

@@ -9,10 +9,9 @@ groups:
           summary: "The operator has not reconciled {{ $labels.namespace }}/{{ $labels.cluster }} for five minutes"
           runbook_url: docs/operations/operator.md#when-a-reconcile-fails
       - alert: SyblineOperatorNobodyActs
-        # Also fires if one of several operators was active within the last day and now has no active replica.
+        # Fires for each operator that has run within the last day. The chart also lets it fire if there is none at all.
         expr: >-
-          absent(sybline_operator_acts == 1)
-          or max by (namespace, job) (last_over_time(sybline_operator_acts[1d]))
+          max by (namespace, job) (last_over_time(sybline_operator_acts[1d]))
           unless max by (namespace, job) (sybline_operator_acts == 1)
         for: 5m
         labels: {severity: warning}

@@ -23,7 +23,10 @@ metadata:
 spec:
   {{- $docs := .Values.prometheusRule.docs | default "" | trimSuffix "/" }}
   {{- $links := ternary (printf "runbook_url: %s/docs/" $docs) "runbook_url: docs/" (ne $docs "") }}
-  {{- .Files.Get "files/alerts.yaml" | replace "runbook_url: docs/" $links | nindent 2 }}
+  {{- /* The file also serves clusters without an operator. Here there must be one, even if it has never started. */}}
+  {{- $seen := "max by (namespace, job) (last_over_time(sybline_operator_acts[1d]))" }}
+  {{- $expected := printf "absent(sybline_operator_acts == 1)\n          or %s" $seen }}
+  {{- .Files.Get "files/alerts.yaml" | replace $seen $expected | replace "runbook_url: docs/" $links | nindent 2 }}
 {{- end }}
 {{- if (.Values.rabbitmqMetrics).enabled }}
 ---

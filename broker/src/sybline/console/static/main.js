@@ -36,14 +36,14 @@ import { usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
 
 const PAGES = [
-  // path (as in app.py), title, page, actions of which one is needed
+  // path (as in app.py), title, page, actions of which one is needed. A phone's bar has room for the first five.
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
   ["jobs", "Jobs", jobsPage, ["PeekQueue", "ListEverything"]],
-  ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
-  ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
   ["schedules", "Schedules", schedulesPage, ["CreateQueue", "PeekQueue", "ListEverything"]],
+  ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
+  ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["sessions", "Sessions", sessionsPage, ["SeeClients"]],
   ["connections", "Connections", connectionsPage, ["SeeClients"]],
   ["members", "Members", membersPage, ["SeeCluster"]],
