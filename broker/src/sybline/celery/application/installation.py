@@ -14,6 +14,7 @@ from sybline.celery.application.job_queues import warn_of_unknown_queues
 from sybline.celery.application.sending import extend_sending, has_setup
 from sybline.celery.application.task_options import options_of
 from sybline.celery.events import EventBatching
+from sybline.celery.exception_chains import keep_chain
 from sybline.celery.links import link_of
 from sybline.celery.mixins import with_mixin
 
@@ -36,6 +37,7 @@ def set_up(app: Any) -> None:
     extend_sending(app)
     app.steps["worker"].add(JobWorker)
     signals.task_prerun.connect(result_keys.on_task_prerun)
+    signals.task_failure.connect(keep_chain)
     signals.beat_init.connect(_on_beat_init)
 
 
@@ -54,11 +56,10 @@ def _on_beat_init(sender: Any, **_: Any) -> None:
 class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     """Checks and extends a starting worker, and logs the settings that void a guarantee."""
 
-    def __init__(self, worker: Any, **options: Any) -> None:
-        from sybline.celery.application.consuming import JobConnection, JobConsumer  # A sender needs neither.
+    requires = ("celery.worker.components:Pool",)
 
+    def __init__(self, worker: Any, **options: Any) -> None:
         super().__init__(worker, **options)
-        patches.check("worker")
         with worker.app.connection_for_read() as connection:
             link_of(connection)
         for task in worker.app.tasks.values():
@@ -66,10 +67,14 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         _name_connections(worker.app.conf, worker.hostname)
         report_etas(worker.app)
         worker.prefetch_multiplier = defaults.choose_multiplier(worker, options.get("prefetch_multiplier"))
-        worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
-        worker.app.steps["consumer"].add(JobConnection)
 
     def create(self, worker: Any) -> None:
+        # A pool such as celery-aio-pool replaces functions that Celery's consumer binds, so that is imported only now.
+        from sybline.celery.application.consuming import JobConnection, JobConsumer
+
+        patches.check("worker")
+        worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
+        worker.app.steps["consumer"].add(JobConnection)
         warn_of_unknown_queues(worker.app)
         for text in defaults.list_voided_guarantees(worker):
             log.warning("A setting overrides sybline.celery.setup: %s", text)

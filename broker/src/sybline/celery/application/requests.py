@@ -17,6 +17,7 @@ from sybline.celery import patches
 from sybline.celery.application import result_keys
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.exception_chains import chain_of
 from sybline.celery.mixins import Extension
 from sybline.util.error_texts import describe_error
 
@@ -77,11 +78,11 @@ class JobRequest(Extension):
         throws = self.task.throws or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
-            text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info.tb)
+            text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info)
             with self._explaining_ack(text):
                 return self._inherited.on_failure(exc_info, *values, **options)
         setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
-        with self._holding_ack(_describe_failure(error, exc_info.tb)):
+        with self._holding_ack(_describe_failure(error, exc_info)):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
                 self.reject(requeue=False)
             if isinstance(error, _LOST):
@@ -141,15 +142,21 @@ class JobRequest(Extension):
             self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text)
         self._inherited.acknowledge()
 
+    def send_event(self, type: str, **fields: Any) -> Any:  # noqa: A002 - Celery's name
+        if type == "task-rejected" and self._is_ack_due:  # It stands for an ack, and a monitor has counted the failure.
+            return None
+        return self._inherited.send_event(type, **fields)
+
     def reject(self, requeue: bool = False) -> None:
         if self._error_text and not self.acknowledged:
             self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, self._error_text)
         self._inherited.reject(requeue=requeue)
 
 
-def _describe_failure(error: BaseException, frames: Any) -> str:
+def _describe_failure(error: BaseException, exc_info: Any) -> str:
+    frames, chain = exc_info.tb, chain_of(exc_info)
     if isinstance(error, Reject) and isinstance(error.reason, BaseException):
-        error = error.reason
+        error, chain = error.reason, ""
         if [frame.f_code.co_name for frame, _ in traceback.walk_tb(frames)][-1:] == ["retry"]:
             error = RuntimeError(f"the task's retry could not be sent: {error!r}")
-    return describe_error(error.restore() if isinstance(error, UnpickleableExceptionWrapper) else error, frames)
+    return describe_error(error.restore() if isinstance(error, UnpickleableExceptionWrapper) else error, frames, chain)

@@ -24,6 +24,7 @@ from kombu.exceptions import ContentDisallowed, DecodeError
 
 from sybline.celery.envelope import MALFORMED
 from sybline.celery.events import EventBatching
+from sybline.celery.exception_chains import chain_of, keep_chain
 from sybline.celery.mixins import with_mixin
 from sybline.celery.transport.channel import SyblineChannel
 from sybline.celery.transport.leases import Lease
@@ -48,17 +49,26 @@ def patch_workers_on_init() -> None:
 
 
 def _on_worker_init(sender: Any, **_: Any) -> None:
-    from celery.worker.consumer import Gossip, Mingle  # slow to import, and only a worker needs them
-
     with sender.app.connection_for_read() as connection:
         if connection.transport.driver_type == "sybline":
-            Mingle.compatible_transports.add("sybline")
-            Gossip.compatible_transports.add("sybline")
+            sender.app.steps["worker"].add(SyblineWorker)
             sender.app.steps["consumer"].add(SyblineStep)
-            sender.consumer_cls = with_mixin(sender.consumer_cls, EventBatching)
             sender.stats = partial(_mask_failover_urls, sender.stats)
-            if connection.transport_options.get("send_exceptions", True):
-                _note_errors_of_tasks()
+
+
+class SyblineWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
+    """Extends Celery's consumer. A pool may replace functions that its modules bind, so it imports them after that."""
+
+    requires = ("celery.worker.components:Pool",)
+
+    def create(self, worker: Any) -> None:
+        from celery.worker.consumer import Gossip, Mingle
+
+        Mingle.compatible_transports.add("sybline")
+        Gossip.compatible_transports.add("sybline")
+        worker.consumer_cls = with_mixin(worker.consumer_cls, EventBatching)
+        if worker.app.conf.broker_transport_options.get("send_exceptions", True):
+            _note_errors_of_tasks()
 
 
 def _mask_failover_urls(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
@@ -165,10 +175,13 @@ def _note_errors_of_tasks() -> None:
         if (lease := _lease_of(request)) is not None:
             error = exc_info.exception
             error = error.exc if isinstance(error, ExceptionWithTraceback) else error
-            lease.error = describe_error(error, exc_info.tb) if isinstance(error, BaseException) else ""
+            lease.error = (
+                describe_error(error, exc_info.tb, chain_of(exc_info)) if isinstance(error, BaseException) else ""
+            )
         return on_failure(request, exc_info, *args, **options)
 
     Request.on_failure = note_and_fail
+    signals.task_failure.connect(keep_chain)
 
 
 # --- the start of a task ---
