@@ -28,7 +28,7 @@ app.conf.update(
 from celery_once import QueueOnce  # noqa: E402
 from celery_singleton import Singleton  # noqa: E402
 from django.db import connection, transaction  # noqa: E402
-from django_celery_beat.models import IntervalSchedule, PeriodicTask  # noqa: E402
+from django_celery_beat.models import CrontabSchedule, IntervalSchedule, PeriodicTask  # noqa: E402
 
 if "schemas" in PACKAGES:
     from tenant_schemas_celery.db_scheduler import TenantAwareDatabaseScheduler as DatabaseScheduler
@@ -42,6 +42,8 @@ else:
 class Own(DatabaseScheduler):
     def tick(self, *values, **named):
         note("_ticks", os.getpid())
+        if "by-name" in PACKAGES:
+            return DatabaseScheduler.tick(self, *values, **named)
         return super().tick(*values, **named)
 
     def enabled_models(self):
@@ -73,6 +75,9 @@ def add(name, days=0, task="job", **fields):
 def prepare():
     create_tables()
     add("idle", 30)  # The package does not notice the first change of an empty table.
+    if "idle" in PACKAGES:
+        night = CrontabSchedule.objects.create(minute=0, hour=(app.now().hour + 12) % 24)
+        PeriodicTask.objects.bulk_create(PeriodicTask(name=str(n), task="job", crontab=night) for n in range(600))
     if "schemas" in PACKAGES:
         from django_site.models import Customer
 
