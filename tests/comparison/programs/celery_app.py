@@ -23,7 +23,7 @@ if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown jo
     except ImportError:  # Releases up to 0.9.0 have it here.
         from sybline import unknown_jobs
 
-    unknown_jobs.WAIT_MS = 1000
+    unknown_jobs.WAIT_MS = OPTIONS.get("unknown_wait_ms", 1000)
 app.conf.update(
     include=["celery_app"],
     result_extended=True,

@@ -11,11 +11,12 @@ from dramatiq.errors import ActorNotFound, ConnectionClosed
 from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
 from sybline.amqp_codec import extensions
-from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_EXPIRES_HEADER
+from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.dramatiq.headers import remaining_age_ms
 from sybline.dramatiq.middleware import is_worker_consumer
 from sybline.jobs import unknown_jobs
 from sybline.jobs.options import without_key
+from sybline.jobs.pacing import CopyPacer
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)
@@ -28,6 +29,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._inner = inner
         self._delivery: Any = None  # The method, the properties and the body of the latest one.
         self._copy_channel: Any = None
+        self._pacer = CopyPacer()
         inner.iterator = self._record(inner.iterator)
 
     def __getattr__(self, name: str) -> Any:
@@ -58,7 +60,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         if (headers := unknown_jobs.headers_of_copy(message.sybline_headers, text)) is None:
             return False
         try:
-            self._publish_copy(headers)
+            delay_s = self._pacer.send(headers, self._publish_copy, self._count_ready)
         except AMQPConnectionError as lost:
             raise ConnectionClosed(lost) from None
         except AMQPChannelError as failure:
@@ -66,10 +68,12 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             self.known_tags.remove(message._tag)
             self.connection.call_later(unknown_jobs.HOLD_S, partial(self.channel.basic_nack, message._tag))
         else:
-            delay_s = headers[DELAY_HEADER] / 1000
             log.warning("The actor %s is unknown, so its message returns in %g s", message.actor_name, delay_s)
             self.ack(message)
         return True
+
+    def _count_ready(self) -> int:
+        return int(self.channel.queue_declare(self.queue_name, passive=True).method.message_count)
 
     def _publish_copy(self, headers: dict[str, Any]) -> None:
         if self._copy_channel is None or not self._copy_channel.is_open:  # An error must not close the consumer's.

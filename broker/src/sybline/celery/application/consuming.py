@@ -44,6 +44,7 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
 
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
+        consumer.unknown_tasks.stop()
 
 
 def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
@@ -78,7 +79,7 @@ class JobConsumer(StoppingConsumer):
         self.link = link_of(options["app"].connection_for_read())
         self.acks = AckQueue(options["hub"])
         self.keepalive = Keepalive(self.acks)
-        self._unknown_tasks = UnknownTasks(self)
+        self.unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
         self.job_queues = JobQueues(self, options["app"])
         # The loop itself runs the task, or waits for a free greenlet.
@@ -93,7 +94,6 @@ class JobConsumer(StoppingConsumer):
             self.initial_prefetch_count = (
                 self.max_prefetch_count
             )  # The command `autoscale` leaves the pool's size here.
-        self._unknown_tasks.held.clear()
         return self._inherited.connect()
 
     def ensure_connected(self, conn: Any) -> Any:
@@ -170,13 +170,16 @@ class JobConsumer(StoppingConsumer):
     def adjust_prefetch(self) -> None:
         """Free the slots of the tasks that only wait in this worker."""
         limited = sum(len(bucket.contents) for bucket in self.task_buckets.values() if bucket)
-        self.slots.set_waiting(limited + len(self._unknown_tasks.held))
+        self.slots.set_waiting(limited + len(self.unknown_tasks.held))
 
     # --- messages that cannot run ---
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
-        if not self._unknown_tasks.postpone(message, error := describe_error(f"NotRegistered: {exc}")):
+        def fail() -> None:
             self.set_error_text(message, error)
             self._inherited.on_unknown_task(body, message, exc)
+
+        error = describe_error(f"NotRegistered: {exc}")
+        self.unknown_tasks.postpone(message, error, fail)
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))

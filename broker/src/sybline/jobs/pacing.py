@@ -1,0 +1,52 @@
+"""Spreads the returns of many unknown jobs, which would otherwise keep a backlog ahead of the known ones."""
+
+import math
+from collections import deque
+from collections.abc import Callable
+from statistics import median
+from typing import Any, Final
+
+from sybline.amqp_codec.properties import DELAY_HEADER
+from sybline.clock import Clock, SystemClock
+from sybline.jobs import unknown_jobs
+
+_FLOOD_COPIES: Final = 25  # This many copies within _FLOOD_S are a flood. Fewer keep their own delays.
+_FLOOD_S: Final = 5.0
+_GAP_PER_COPY: Final = 6  # Returns are this many times as far apart as a copy takes, within the next two bounds.
+_GAP_S_MIN: Final = 0.01
+_GAP_S_MAX: Final = 0.06
+_RECOUNT_S: Final = 1.0
+
+
+class CopyPacer:
+    """Chooses when the copies that one worker sends to one queue return."""
+
+    def __init__(self, clock: Clock | None = None) -> None:
+        self._clock = clock or SystemClock()
+        self._sent_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
+        self._durations_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
+        self._last_due_s = self._counted_s = -math.inf
+
+    def send(
+        self, headers: dict[str, Any], publish: Callable[[dict[str, Any]], None], count_ready: Callable[[], int]
+    ) -> float:
+        """Publish a copy with these headers, in a flood with a longer delay. Return that delay in seconds."""
+        delay_ms = self._choose_delay_ms(headers[DELAY_HEADER], count_ready)
+        waited_ms = headers[unknown_jobs.WAITED_HEADER] + delay_ms - headers[DELAY_HEADER]
+        began_s = self._clock.monotonic_s()
+        publish(headers | {DELAY_HEADER: delay_ms, unknown_jobs.WAITED_HEADER: waited_ms})
+        self._sent_s.append(began_s)
+        self._durations_s.append(self._clock.monotonic_s() - began_s)
+        return delay_ms / 1000
+
+    def _choose_delay_ms(self, own_ms: int, count_ready: Callable[[], int]) -> int:
+        now_s = self._clock.monotonic_s()
+        if len(self._sent_s) < _FLOOD_COPIES or now_s - self._sent_s[0] > _FLOOD_S:
+            return own_ms
+        gap_s = min(max(_GAP_PER_COPY * median(self._durations_s), _GAP_S_MIN), _GAP_S_MAX)
+        due_s = max(now_s + own_ms / 1000, self._last_due_s + gap_s)
+        if now_s - self._counted_s >= _RECOUNT_S:  # Copies that return before the backlog has gone would pile up.
+            self._counted_s = now_s
+            due_s = max(due_s, now_s + count_ready() * min(gap_s, 2 * (now_s - self._sent_s[0]) / _FLOOD_COPIES))
+        self._last_due_s = min(due_s, now_s + unknown_jobs.WAIT_MS / 1000)
+        return max(own_ms, round(1000 * (self._last_due_s - now_s)))

@@ -1,0 +1,38 @@
+"""The returns of unknown jobs, in a model of one queue and one worker."""
+
+from heapq import heappop, heappush
+from types import SimpleNamespace
+
+import pytest
+
+from sybline.jobs.pacing import CopyPacer
+from sybline.jobs.unknown_jobs import headers_of_copy
+
+
+def run_until_all_fail(jobs: int, copy_s: float) -> list[tuple[float, float]]:
+    """Return when each copy was due, and when the worker got it. A delivery takes as long as a copy."""
+    clock = SimpleNamespace(now_s=0.0, monotonic_s=lambda: clock.now_s)
+    pacer, queue, deliveries = CopyPacer(clock), [(0.0, number, {}) for number in range(jobs)], []
+
+    def publish(headers) -> None:
+        clock.now_s += copy_s
+        heappush(queue, (clock.now_s + headers["x-delay"] / 1000, jobs + len(deliveries), headers))
+
+    while queue:
+        due_s, _, headers = heappop(queue)
+        clock.now_s = max(clock.now_s, due_s) + copy_s
+        deliveries.append((due_s, clock.now_s))
+        if (copied := headers_of_copy(headers, "")) is not None:
+            pacer.send(copied, publish, lambda: sum(each[0] <= clock.now_s for each in queue))
+    return deliveries
+
+
+@pytest.mark.slow
+def test_ten_thousand_jobs_form_no_backlog_of_a_second_once_they_were_seen() -> None:
+    deliveries = run_until_all_fail(10_000, 0.01)
+    seen_s = deliveries[9_999][1]
+    assert max(got_s - max(due_s, seen_s) for due_s, got_s in deliveries) < 1
+
+
+def test_single_job_keeps_its_doubling_delays() -> None:
+    assert [due_s for due_s, _ in run_until_all_fail(1, 0)][:8] == [0, 1, 3, 7, 15, 31, 63, 123]
