@@ -45,7 +45,7 @@ async def site(_django, monkeypatch):
     monkeypatch.setattr(schedulers, "Finalize", lambda *_, **__: None)
     monkeypatch.setattr("django.utils.timezone.now", now)
     for owner, name in ((Celery, "now"), (schedulers.ModelEntry, "_default_now"), (schedulers, "aware_now")):
-        monkeypatch.setattr(owner, name, now)
+        monkeypatch.setattr(owner, name, now, raising=False)  # Older releases lack the last one.
     with database.schema_editor() as editor:
         for model in apps.get_models():
             editor.create_model(model)

@@ -33,6 +33,9 @@ def celery_at(app: Any, url: str, names: JobNames) -> Iterator["ThreadWorkers"]:
     for name, effect in (("task_always_eager", "no task would be sent"), ("broker_use_ssl", "the member has no TLS")):
         if app.conf[name]:
             raise ValueError(f"{name} is set, but {effect}: turn it off in the settings of this test")
+    for owner, name in ((app, "_pool"), (app.amqp, "_producer_pool"), (app.amqp.queues, "_consume_from")):
+        if not hasattr(owner, name):  # A test could otherwise send its tasks to the application's real broker.
+            raise RuntimeError(f"the fixtures do not work with this Celery, whose {type(owner).__name__} lacks {name}")
     with pytest.MonkeyPatch.context() as patch:
         for name in _CELERY_VARIABLES:
             patch.setenv(name, url)

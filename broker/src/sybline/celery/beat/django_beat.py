@@ -11,7 +11,7 @@ from django.utils import timezone
 from django_celery_beat.clockedschedule import clocked
 from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
-from sybline.celery import patches
+from sybline.celery import patches, used_names
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.distant_entries import DistantEntries, read_versions, row_name
 from sybline.celery.beat.record import Record
@@ -32,6 +32,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
     __is_sending = False
 
     def begin_claiming(self, app: Any, clock: Clock | None = None) -> None:
+        used_names.check("django")
         super().begin_claiming(app, clock)
         self.__distant = DistantEntries()
         if self._schedule is not None:  # The package has already read those that are due soon.

@@ -22,6 +22,7 @@ from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps, signals
 from kombu.exceptions import ContentDisallowed, DecodeError
 
+from sybline.celery import used_names
 from sybline.celery.envelope import MALFORMED
 from sybline.celery.events import EventBatching
 from sybline.celery.exception_chains import chain_of, keep_chain
@@ -37,10 +38,11 @@ log = logging.getLogger(__name__)
 
 
 def check_versions() -> None:
-    """Raise RuntimeError if Celery or kombu is older than the private names that this transport uses."""
+    """Raise RuntimeError if Celery or kombu lacks the private names that this transport uses."""
     if min(celery.VERSION[:2], kombu.VERSION[:2]) < (5, 5):
         found = f"Celery {celery.__version__} and kombu {kombu.__version__}"
         raise RuntimeError(f"sybline:// needs Celery and kombu 5.5 or later, not {found}; upgrade them, or use amqp://")
+    used_names.check("transport")
 
 
 def patch_workers_on_init() -> None:
@@ -64,6 +66,7 @@ class SyblineWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not chec
     def create(self, worker: Any) -> None:
         from celery.worker.consumer import Gossip, Mingle
 
+        used_names.check("transport's worker")
         Mingle.compatible_transports.add("sybline")
         Gossip.compatible_transports.add("sybline")
         worker.consumer_cls = with_mixin(worker.consumer_cls, EventBatching)
