@@ -15,6 +15,7 @@ CASES = [(3, "monitor", "5.7", "amqp"), (1, "schemas", "5.6", "amqp")]
 if IS_LONG:
     CASES = [(*each, "5.7", "amqp") for each in product(COUNTS, ("monitor", "schemas"))]
     CASES += [(3, "monitor opentelemetry", "5.3", "amqp"), (3, "schemas", "5.5", "sybline")]
+CASES += [(2, "monitor by-name idle", "5.7", "amqp")]  # A `tick` that names its parent, and pages of idle entries.
 
 
 @pytest.mark.parametrize(("count", "packages", "version", "scheme"), CASES)
@@ -43,9 +44,15 @@ async def test_the_application_sends_each_run_once(
         with redis.Redis.from_url(side.environment["REDIS_URL"]) as locks:
             side.note("locks left", locks.dbsize())
 
+    with_release = IS_LONG and "by-name" not in packages  # 0.9.0 doubles those runs.
     layers = [] if version == "5.7" else [f"celery-{version}"]
     notes = await compare(
-        tmp_path, scenario, with_release=IS_LONG, layers=layers, scheme=scheme, packages=["beat", *packages.split()]
+        tmp_path,
+        scenario,
+        with_release=with_release,
+        layers=layers,
+        scheme=scheme,
+        packages=["beat", *packages.split()],
     )
     if "schemas" in packages:
         assert sorted(notes["runs of entry job"]) == ["one", "three", "two"]
