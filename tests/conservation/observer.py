@@ -148,7 +148,7 @@ def _read_options(stats: QueueStats) -> Options:
 
 def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: StateMachine) -> Iterator[Published]:
     """Yield the messages that were confirmed, or called unroutable, which lets a publisher drop them."""
-    if isinstance(reply, replies.Rejected) or getattr(reply, "duplicate", False):
+    if isinstance(reply, replies.Rejected | replies.Resent) or getattr(reply, "duplicate", False):
         return
     if reply.index != machine.applied_index:
         return  # The reply to an earlier copy of this frame.

@@ -18,6 +18,7 @@ from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.amqp_codec.frames import CHANNEL_FRAMES, HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
@@ -101,6 +102,8 @@ class AmqpConnection:
     def route_frame(self, kind: int, number: int, payload: bytes) -> None:
         """Dispatch a frame, new or from a closed channel's backlog, to its channel or to the connection."""
         if kind == HEARTBEAT_FRAME:
+            if self._answers_pings:
+                self.wire.reply(HEARTBEAT)
             return
         if kind not in CHANNEL_FRAMES:
             self.fail(AmqpError(ReplyCode.FRAME_ERROR, f"unknown frame type {kind}"), NO_METHOD)
@@ -228,6 +231,10 @@ class AmqpConnection:
 
     # --- heartbeats and timeouts ---
     @property
+    def _answers_pings(self) -> bool:
+        return self._is_open and self.client.properties.get(PING_CAPABILITY) is True
+
+    @property
     def _tick_s(self) -> float:
         return min(self._tuning.heartbeat / 4 or _TICK_S_MAX, _TICK_S_MAX)
 
@@ -240,8 +247,9 @@ class AmqpConnection:
         wire, timeout_s = self.wire, self._tuning.heartbeat
         self._silent_s = 0.0 if wire.has_read or wire.is_reading_paused_by_broker else self._silent_s + self._tick_s
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
+        may_miss_ping = self._answers_pings and wire.is_reading_paused_by_broker
         # Do not send more often: each frame restarts py-amqp's read timeout, which a gevent worker needs to stop.
-        if timeout_s and self._idle_s + self._tick_s > timeout_s / 2:
+        if may_miss_ping or (timeout_s and self._idle_s + self._tick_s > timeout_s / 2):
             wire.reply(HEARTBEAT)
             self._idle_s = 0.0
         wire.has_read = wire.has_written = False

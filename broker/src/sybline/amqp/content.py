@@ -12,6 +12,7 @@ from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEA
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import GROUP_HEADER, ORIGIN_HEADER, join_properties, split_properties
+from sybline.amqp_codec.sequences import ENTRY_BYTES, SEQUENCE_HEADER, read_sequence
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.service.amqp_model.messages import (
     check_cc_headers,
@@ -24,9 +25,10 @@ from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.permissions.privileges import MOVE_MESSAGES
 from sybline.state_machine.replies import Rejected
-from sybline.state_machine.versions import MOVED_MESSAGES
+from sybline.state_machine.versions import MOVED_MESSAGES, NUMBERED_PUBLISHES
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
+_UNNUMBERED: Final[tuple[bytes, int]] = b"", 0
 _CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
 
 
@@ -64,6 +66,8 @@ class PendingPublish(Struct, gc=False):
     delivery_options: DeliveryOptions
     body: bytes
     held_bytes: int  # The memory that it takes.
+    producer: bytes = b""  # With its number, if the client has sent those (T-14).
+    sequence: int = 0
 
 
 class ContentReader:
@@ -81,6 +85,7 @@ class ContentReader:
         self._last_properties: bytes | None = None
         self._headers, self._delivery_options = b"", NO_DELIVERY_OPTIONS
         self._reply_to = b""
+        self._numbering = _UNNUMBERED
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
@@ -124,7 +129,9 @@ class ContentReader:
     def take_message(self, origin: PublishingChannel, tag: int, body: bytes) -> PendingPublish:
         """Return the assembled message, ready to be stored. `body` is the result of `add_frame`."""
         held_bytes = len(body) + len(self._headers) + ITEM_OVERHEAD_BYTES
-        message = PendingPublish(origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes)
+        message = PendingPublish(
+            origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes, *self._numbering
+        )
         if self._reply_to:
             self._client.requests.record(self.target.destination, self._reply_to)
         if self._held_bytes:
@@ -186,8 +193,21 @@ class ContentReader:
         )
         self._count_incomplete_bytes(len(properties))
 
+    def _take_sequence(self, values: dict[str, bytes], headers: FieldTable) -> bytes:
+        """Return the properties without the message's number. A retry or a redrive must not inherit that."""
+        numbering = read_sequence(values["headers"])
+        if numbering is None or next(reversed(headers)) != SEQUENCE_HEADER:
+            raise precondition_failed(
+                f"{SEQUENCE_HEADER} must be the last header, and have 32 lowercase hexadecimal digits, a colon, and a "
+                "positive number of 15 digits"
+            )
+        self._numbering = numbering
+        if rest := values.pop("headers")[:-ENTRY_BYTES]:
+            values["headers"] = rest
+        return join_properties(values)
+
     def _read_properties(self, properties: bytes) -> None:
-        self._last_properties = None
+        self._last_properties, self._numbering = None, _UNNUMBERED
         values = split_properties(properties)
         self._reply_to = values.get("reply-to", b"")
         self._delivery_options, has_copies = NO_DELIVERY_OPTIONS, False
@@ -196,6 +216,8 @@ class ContentReader:
             if ORIGIN_HEADER in headers and self._client.machine().version >= MOVED_MESSAGES:
                 self._read_migrated_properties(values, headers)
                 return
+            if SEQUENCE_HEADER in headers and self._client.machine().version >= NUMBERED_PUBLISHES:
+                properties = self._take_sequence(values, headers)
             self._delivery_options = read_delivery_options(values, headers)
             has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(
                 self._client.machine().version, headers
@@ -207,7 +229,7 @@ class ContentReader:
             self._reply_to = self.reply_queue.encode()
             properties = join_properties(values | {"reply-to": self._reply_to})
         elif len(properties) <= _CACHED_BYTES_MAX and not is_impersonated:  # The tag may be revoked.
-            self._last_properties = properties
+            self._last_properties = properties if self._numbering is _UNNUMBERED else None
         self._headers = amqp_header_set(properties, has_copies=has_copies)
         if len(properties) > _CACHED_BYTES_MAX:
             self._count_incomplete_bytes(len(properties))

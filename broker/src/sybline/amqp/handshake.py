@@ -11,11 +11,13 @@ from sybline.amqp_codec.extensions import (
     JOB_LIMITS_CAPABILITY,
     JOBS_CAPABILITY,
     KEY_EXPIRY_CAPABILITY,
+    PING_CAPABILITY,
     SLOTS_CAPABILITY,
 )
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
 from sybline.amqp_codec.properties import ORIGIN_HEADER
+from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.service.activity import ClientDetails
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, escape, quote
@@ -24,7 +26,7 @@ from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
-from sybline.state_machine.versions import JOB_DEFAULTS, JOB_HISTORY, KEY_EXPIRY, MOVED_MESSAGES
+from sybline.state_machine.versions import JOB_DEFAULTS, JOB_HISTORY, KEY_EXPIRY, MOVED_MESSAGES, NUMBERED_PUBLISHES
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _CAPABILITIES: Final = (
@@ -37,6 +39,7 @@ _CAPABILITIES: Final = (
     "authentication_failure_close",
     "per_consumer_qos",
     "direct_reply_to",
+    PING_CAPABILITY,
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
 )
@@ -56,6 +59,7 @@ def build_connection_start(context: AmqpContext, *, has_certificate: bool) -> me
         "capabilities": dict.fromkeys(_CAPABILITIES, True)
         | {ORIGIN_HEADER: context.machine().version >= MOVED_MESSAGES}
         | {KEY_EXPIRY_CAPABILITY: context.machine().version >= KEY_EXPIRY}
+        | {SEQUENCE_HEADER: context.machine().version >= NUMBERED_PUBLISHES}
         | {JOB_HISTORY_CAPABILITY: context.machine().version >= JOB_HISTORY}
         | {JOBS_CAPABILITY: context.machine().version >= JOB_DEFAULTS},
     }

@@ -2,12 +2,12 @@
 
 One batch is in flight at a time, and all that arrives meanwhile forms the next one. That keeps the order without a
 replicated producer sequence number. A message with an unknown outcome is never nacked: the connection closes instead.
+A client that numbers its messages can then send them again without storing a copy (T-14).
 """
 
 import asyncio
-from bisect import bisect_right
-from collections import Counter, deque
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import islice, pairwise
 from typing import Any, Final
@@ -32,11 +32,12 @@ from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.jobs.schedule_headers import CLAIM_DENIED, ScheduleState
 from sybline.service.header_sets import read_properties
-from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueRun
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueNumbered, EnqueueRun
+from sybline.state_machine.dedup.outcomes import message_outcomes
 from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.unique_rules import REPLACE_NAME
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
-from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason, Rejected, Resent
 
 _BATCH_BYTES: Final = 1 * limits.MIB  # A batch ends with the message that exceeds this.
 _BATCH_MESSAGES_MAX: Final = limits.MARKED_ROWS_MAX
@@ -73,7 +74,14 @@ class _Batch:
             () if message.delivery_options is NO_DELIVERY_OPTIONS else (message.delivery_options,),
         )
         self.command = build_batch(
-            client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, delivery_options=delivery_options
+            client.login,
+            (key,),
+            rows,
+            body,
+            exchanges=(exchange,),
+            headers=headers,
+            delivery_options=delivery_options,
+            **self._numbering(),
         )
 
     def _batch_messages(self, client: Client, waiting: deque[PendingPublish]) -> None:
@@ -87,8 +95,11 @@ class _Batch:
         numbers: dict[tuple[tuple[str, str, bytes], bool], int] = {}
         may_hold = has_options and vhost.has_delayed_exchanges  # A delayed message then has another route.
         target, stored, options, size = None, b"", None, 0
+        producer, sequence = waiting[0].producer, waiting[0].sequence
         for taken in range(min(len(waiting), count_max)):
             message = waiting[0]
+            if message.producer != producer or (producer and message.sequence != sequence + taken):
+                break
             if message.target is not target or message.headers is not stored:  # Neighbours often share both.
                 target, stored = message.target, message.headers
                 if target.moved_from:
@@ -155,8 +166,21 @@ class _Batch:
         headers = [messages[at].headers for at in starts]
         delivery_options = [messages[at].delivery_options for at in starts] if has_options else ()
         self.command = build_batch(
-            client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, delivery_options=delivery_options
+            client.login,
+            keys,
+            rows,
+            bodies,
+            exchanges=exchanges,
+            headers=headers,
+            delivery_options=delivery_options,
+            **self._numbering(),
         )
+
+    def _numbering(self) -> dict[str, Any]:
+        first, last = self.messages[0], self.messages[-1]
+        if not first.producer:
+            return {}
+        return {"numbering": (first.producer, first.sequence - 1, last.sequence), "kind": EnqueueNumbered}
 
 
 class AmqpPublisher:
@@ -262,7 +286,12 @@ class AmqpPublisher:
             for origin, tag in {each.origin: each.tag for each in batch.messages}.items():
                 origin.confirm(tag)
         elif type(outcome) is PartlyEnqueued:
-            self._report_message_outcomes(batch, outcome)
+            self._report_message_outcomes(batch, message_outcomes(batch.command.runs, outcome))
+        elif type(outcome) is Resent:
+            while len(batch.messages) > len(outcome.outcomes):  # These are new, and go into the next batch.
+                self._waiting.appendleft(batch.messages.pop())
+                batch.bytes -= self._waiting[0].held_bytes
+            self._report_message_outcomes(batch, outcome.outcomes)
         else:
             assert isinstance(outcome, Rejected | SyblineError), outcome
             self.has_failed = True  # The batch stays in flight, so no later message overtakes these.
@@ -277,35 +306,20 @@ class AmqpPublisher:
         self.flush()
         self._intake.update(has_committed=True)
 
-    def _report_message_outcomes(self, batch: _Batch, reply: PartlyEnqueued) -> None:
-        by_key: dict[int, list[KeyRejected]] = {}
-        duplicates: dict[tuple[int, str], Sequence[Any]] = {}
-        for each in reply.keys:  # The rejection of a key precedes its skips.
-            if each.refused.reason is Reason.DUPLICATE:
-                duplicates[each.key_number, each.refused.subject] = each.refused.values
-            else:
-                by_key.setdefault(each.key_number, []).append(each)
-        seen = Counter[int]()
-        for message, number in zip(batch.messages, batch.key_numbers, strict=True):
-            at = seen[number]
-            seen[number] += 1
-            missed = (each.refused for each in by_key.get(number, ()) if each.stored <= at)
-            # A full queue has not skipped a message that it has dropped as a duplicate.
-            rejected = next(
-                (each for each in missed if not bisect_right(duplicates.get((number, each.subject), ()), at) % 2), None
-            )
+    def _report_message_outcomes(self, batch: _Batch, outcomes: Iterable[Rejected | None]) -> None:
+        for message, rejected in zip(batch.messages, outcomes, strict=True):
             if rejected is None:
-                if _wants_duplicate_returned(message) and any(
-                    key == number and bisect_right(bounds, at) % 2 for (key, _), bounds in duplicates.items()
-                ):
-                    self._send_basic_return(message, DUPLICATE_TEXT)
                 message.origin.confirm(message.tag)
             else:
                 self._report_rejection(message, rejected)
 
     def _report_rejection(self, message: PendingPublish, rejected: Rejected) -> None:
         origin = message.origin
-        if rejected.reason in _UNROUTABLE:
+        if rejected.reason is Reason.DUPLICATE:
+            if _wants_duplicate_returned(message):
+                self._send_basic_return(message, DUPLICATE_TEXT)
+            origin.confirm(message.tag)
+        elif rejected.reason in _UNROUTABLE:
             self._context.unroutable += 1
             if message.target.method.mandatory and origin.is_open:
                 self._send_basic_return(message, "NO_ROUTE")

@@ -21,6 +21,8 @@ SLOTS_QUEUE: Final = "amq.sybline.slots"  # Declaring it sets the `slots` of a c
 JOB_LIMITS_CAPABILITY: Final = "sybline.job-limits"  # The member applies the next two arguments, or rejects them.
 JOB_LIMITS_ARGUMENT: Final = "x-sybline-job-limits"  # With the job defaults: a table of the application's limits.
 KEEP_LIMITS_ARGUMENT: Final = "x-sybline-keep-limits"  # They apply only to a queue that has never had any.
+# If a client has a property of this name too, the member answers each of its heartbeats at once.
+PING_CAPABILITY: Final = "sybline.ping"
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

@@ -53,7 +53,7 @@ class ApplyCostBudget:
         return self.cost <= limits.PUBLISH_COST_MAX
 
 
-def build_batch(
+def build_batch(  # noqa: PLR0913 - the columns of one command
     caller: Caller,
     keys: tuple[str, ...],
     rows: Sequence[EnqueueRun],
@@ -63,6 +63,7 @@ def build_batch(
     headers: Sequence[bytes] = (),
     delivery_options: Sequence[DeliveryOptions] = (),
     numbering: tuple[bytes, int, int] = (b"", 0, 0),
+    kind: type[EnqueueFrame] = EnqueueFrame,
 ) -> EnqueueFrame:
     """Build the EnqueueFrame command for rows that are already validated.
 
@@ -84,7 +85,7 @@ def build_batch(
             )
         else:
             runs, own_sizes = join_rows(rows)
-    return EnqueueFrame(
+    return kind(
         caller,
         keys,
         tuple(runs),

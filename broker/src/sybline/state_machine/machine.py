@@ -72,6 +72,7 @@ _TRAFFIC = frozenset(
     (
         commands.Enqueue,
         commands.EnqueueFrame,
+        commands.EnqueueNumbered,
         commands.EnqueueBatch,
         commands.ConsumerBatch,
         commands.Ack,
@@ -125,6 +126,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Enqueue: publishing.decide_enqueue,
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
     commands.EnqueueMigrated: publishing.decide_enqueue_frame,
+    commands.EnqueueNumbered: publishing.decide_enqueue_frame,
     commands.EnqueuePart: publishing.decide_enqueue_frame,
     commands.LeaseMessages: lease_sessions.decide_lease,
     commands.Renew: lease_sessions.decide_renew,

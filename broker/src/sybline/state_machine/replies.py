@@ -7,7 +7,7 @@ changing the state.
 from enum import StrEnum
 from typing import TypeAlias
 
-from sybline.state_machine.versions import Stored
+from sybline.state_machine.versions import NUMBERED_PUBLISHES, Stored
 
 
 class Reason(StrEnum):
@@ -160,6 +160,13 @@ class PartEnqueued(Reply, frozen=True, tag=9):
     since = 4
 
 
+class Resent(Reply, frozen=True, tag=14):
+    """The batch was not stored, because its first messages have been applied before (T-14)."""
+
+    outcomes: tuple[Rejected | None, ...]  # Of those messages. None means stored.
+    since = NUMBERED_PUBLISHES
+
+
 class Delivery(Stored, frozen=True):
     """`count` consecutive messages with the same size and delivery history, leased to the caller."""
 
@@ -207,5 +214,15 @@ class Replies(Reply, frozen=True, tag=8):
 
 
 AnyReply: TypeAlias = (
-    Rejected | Done | Enqueued | PartlyEnqueued | PartEnqueued | Leased | AckResult | Moved | SessionOpened | Replies
+    Rejected
+    | Done
+    | Enqueued
+    | PartlyEnqueued
+    | PartEnqueued
+    | Resent
+    | Leased
+    | AckResult
+    | Moved
+    | SessionOpened
+    | Replies
 )

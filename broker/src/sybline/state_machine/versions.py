@@ -145,6 +145,7 @@ MAILBOX_PATTERNS: Final = 9  # In a role, `*.NAME.pidbox` allows the queues of C
 # --- release 0.10.0 ---
 JOB_LIMITS: Final = 10  # The job defaults include the limits that an application sets in its code.
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
+NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-14).
 
 
 def unsupported_version_message(version: int) -> str:

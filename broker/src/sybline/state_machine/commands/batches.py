@@ -11,6 +11,7 @@ from sybline.state_machine.commands.messages import (
     AnnouncePriority,
     Enqueue,
     EnqueueFrame,
+    EnqueueNumbered,
     FreeUniqueKeys,
     LeaseMessages,
     Nack,
@@ -37,7 +38,7 @@ class EnqueueBatch(Command, frozen=True, tag=9):
     The messages are numbered across all publishes, including the rejected ones.
     """
 
-    commands: tuple[Enqueue | EnqueueFrame, ...]
+    commands: tuple[Enqueue | EnqueueFrame | EnqueueNumbered, ...]
     since = 3
 
     def min_version_for_values(self) -> int:

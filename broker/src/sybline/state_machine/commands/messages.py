@@ -18,6 +18,7 @@ from sybline.state_machine.versions import (
     FIRST,
     KEYS_FREED_BEFORE_ACKS,
     MOVED_MESSAGES,
+    NUMBERED_PUBLISHES,
     OWN_UNIQUE_RULES,
     RESUMED_CONSUMERS,
     SCHEDULES,
@@ -120,6 +121,15 @@ class EnqueueMigrated(EnqueueFrame, frozen=True, tag=150):
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return BY_QUEUE_NAME, self.queue
+
+
+class EnqueueNumbered(EnqueueFrame, frozen=True, tag=151):
+    """Publish the messages of an AMQP producer with the numbers in (after, sequence] (T-14).
+
+    A member chooses the bounds of these batches, so a resend has other ones. Outcomes are therefore kept by message.
+    """
+
+    since = NUMBERED_PUBLISHES
 
 
 UNBATCHED_PUBLISHES: Final = (EnqueuePart, EnqueueMigrated)
@@ -306,6 +316,7 @@ class Tick(Command, frozen=True, tag=6):
 MessageCommand: TypeAlias = (
     Enqueue
     | EnqueueFrame
+    | EnqueueNumbered
     | EnqueuePart
     | EnqueueMigrated
     | LeaseMessages

@@ -2,6 +2,8 @@
 
 Each frame carries an increasing sequence number and that of its predecessor, so only a producer's latest number must be
 stored. A frame whose predecessor is missing is rejected, to preserve order when the predecessor is resent.
+
+AMQP producers number each message instead, and their rows have the outcomes of single messages (T-14).
 """
 
 from typing import Final
@@ -9,15 +11,28 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.amqp_codec.sequences import RESEND_WINDOW
 from sybline.state_machine.checkpoints.pages import Table
-from sybline.state_machine.commands import EnqueuePart
+from sybline.state_machine.commands import EnqueueFrame, EnqueueNumbered, EnqueuePart
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
-from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartEnqueued, PartRejected, Reason
+from sybline.state_machine.dedup.outcomes import message_outcomes
+from sybline.state_machine.replies import (
+    AnyReply,
+    Enqueued,
+    KeyRejected,
+    PartEnqueued,
+    PartlyEnqueued,
+    PartRejected,
+    Reason,
+    Rejected,
+    Resent,
+)
 from sybline.state_machine.versions import Stored
 
 _SEPARATOR: Final = b"\0"  # no user name contains it
 # Each frame moves its producer to the end of the table. That costs nothing if the producer has a page for itself.
 _PRODUCERS_PER_PAGE: Final = 1
+_GAP: Final = Rejected(Reason.FRAME_MISSING)  # The outcomes up to this number are unknown.
 
 
 class ProducerRow(Stored, frozen=True):
@@ -52,10 +67,29 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         row = self.rows.get(_producer_key(user, producer))
         return 0 if row is None else row.sequence
 
-    def reply_to(self, user: str, producer: bytes, sequence: int) -> AnyReply:
-        """Return the reply to a frame that was applied before."""
-        row = self.rows[_producer_key(user, producer)]
-        return next((reply for rejected, reply in row.refused if rejected == sequence), Enqueued(0, duplicate=True))
+    def check_sequence(self, user: str, frame: EnqueueFrame) -> AnyReply | None:
+        """Return the reply to a frame that was applied before or is out of order, or None if it is the next one."""
+        row = self.rows.get(_producer_key(user, frame.producer)) or ProducerRow(0, 0, [])
+        if isinstance(frame, EnqueueNumbered):
+            return _reply_to_resend(row, frame) if frame.after < row.sequence else None
+        if row.sequence and frame.sequence <= row.sequence:
+            return next(
+                (reply for number, reply in row.refused if number == frame.sequence), Enqueued(0, duplicate=True)
+            )
+        return (
+            None if frame.after == row.sequence else Rejected(Reason.FRAME_MISSING, values=(row.sequence, frame.after))
+        )
+
+    def record_numbered(self, user: str, frame: EnqueueNumbered, reply: AnyReply, now_ms: int) -> None:
+        """Record the last number of a batch, and the outcomes of those messages that were not stored."""
+        name = _producer_key(user, frame.producer)
+        row = self.rows.get(name) or ProducerRow(0, 0, [])
+        refused = row.refused if frame.after == row.sequence else [(frame.after, _GAP)]
+        if isinstance(reply, PartlyEnqueued):
+            outcomes = enumerate(message_outcomes(frame.runs, reply), frame.after + 1)
+            refused = [*refused, *((number, each) for number, each in outcomes if each is not None)]
+        refused = [each for each in refused if each[0] > frame.sequence - RESEND_WINDOW]
+        self._put(name, ProducerRow(frame.sequence, now_ms, refused))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
         """Record a frame's sequence number and, unless the frame was stored whole, its reply for retries."""
@@ -114,6 +148,13 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         silent_since = [row.last_ms for row in self.rows.values()]
         assert silent_since == sorted(silent_since)
         assert len(silent_since) <= limits.PRODUCERS_MAX
+
+
+def _reply_to_resend(row: ProducerRow, frame: EnqueueNumbered) -> Resent | Rejected:
+    refused = {number: each for number, each in row.refused if number > frame.after and isinstance(each, Rejected)}
+    if frame.after < row.sequence - RESEND_WINDOW or _GAP in refused.values():
+        return Rejected(Reason.FRAME_MISSING, values=(row.sequence, frame.after))
+    return Resent(tuple(map(refused.get, range(frame.after + 1, min(row.sequence, frame.sequence) + 1))))
 
 
 def _merge_rejections(rejected: tuple[PartRejected, ...], part: PartRejected) -> tuple[PartRejected, ...]:

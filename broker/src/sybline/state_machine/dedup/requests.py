@@ -15,7 +15,7 @@ from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies
+from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies, Resent
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
@@ -80,6 +80,8 @@ def _cache_weight(reply: AnyReply) -> int:
             weight += len(each.deliveries)
         elif type(each) is AckResult:
             weight += len(each.failed)
+        elif type(each) is Resent:
+            weight += len(each.outcomes)
     return weight
 
 

@@ -10,7 +10,7 @@ from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame, EnqueueNumbered
 from sybline.state_machine.metadata.header_values import COPIES_MARK
 from sybline.state_machine.metadata.occurrences import KEY_OR_SCHEDULE_HINT
 from sybline.state_machine.metadata.sizes import merge_size_runs
@@ -39,7 +39,7 @@ def count_fast_path_messages(command: Enqueue) -> int:
     """Return the message count if the publish is eligible for the fast path, or else 0."""
     if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
         return 0
-    if type(command) is EnqueueFrame:
+    if type(command) is EnqueueFrame or type(command) is EnqueueNumbered:
         if command.sizes or len(command.exchanges) > 1:
             return 0
         for options in command.delivery_options:
@@ -121,7 +121,7 @@ class FastPathAppender:
     def add(self, command: Enqueue, position: int) -> bool:
         """Add a publish that passed `count_fast_path_messages`, or return False if the fast path cannot take it."""
         state, caller, run = self._state, command.caller, command.runs[0]
-        frame = command if type(command) is EnqueueFrame else None
+        frame = command if isinstance(command, EnqueueFrame) else None
         key = (caller.principal, command.routing_keys, frame and frame.exchanges, command.batch)
         route = self._routes.get(key) or self._add_route(key, command)
         if route is None or not has_session(state, caller, route.user):

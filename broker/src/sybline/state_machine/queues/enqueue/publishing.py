@@ -11,7 +11,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
+from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueNumbered, EnqueuePart
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.permissions.access import authenticate, decide
@@ -96,12 +96,8 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         return rejected
     parts = split_batch_into_same_key_messages(state, command)
     user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
-    if producer:
-        last = state.producers.last_sequence(user, producer)
-        if last and command.sequence <= last:
-            return state.producers.reply_to(user, producer, command.sequence)
-        if command.after != last:
-            return Rejected(Reason.FRAME_MISSING, values=(last, command.after))
+    if producer and (earlier := state.producers.check_sequence(user, command)) is not None:
+        return earlier
     if _has_idempotency_key(command) and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
     vhost = state.vhost_of(command.caller)
@@ -190,7 +186,9 @@ def _decide_routed_frame(
         if isinstance(command, EnqueuePart):
             keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
             return state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
-        if producer:
+        if isinstance(command, EnqueueNumbered):
+            state.producers.record_numbered(user, command, reply, state.now_ms)
+        elif producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply
 
