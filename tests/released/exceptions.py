@@ -35,4 +35,8 @@ NOTES: dict[str, dict[str, str]] = {
 }
 
 # By release: the beginning of a test's id below tests/. * stands for any text.
-TESTS: dict[str, dict[str, str]] = {}
+TESTS: dict[str, dict[str, str]] = {
+    NINTH: {
+        "broker/celery/test_batches.py::test_lost_confirms_repeat_only_*[False": "It expects doubled jobs.",
+    },
+}

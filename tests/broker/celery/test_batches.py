@@ -168,7 +168,7 @@ async def test_threads_and_greenlets_do_not_join_even_with_a_copy_of_the_context
 
 
 @pytest.mark.parametrize("is_chord", [False, True])
-async def test_lost_confirms_repeat_only_their_tasks_and_no_part_of_a_chord(is_chord: bool, monkeypatch) -> None:
+async def test_lost_confirms_repeat_no_task(is_chord: bool, monkeypatch) -> None:
     on_confirm, lost = pipeline._ConfirmChannel._on_confirm, list[int]()
 
     def lose_connection(channel: Any, is_acked: bool, tag: int, multiple: bool) -> None:
@@ -183,10 +183,8 @@ async def test_lost_confirms_repeat_only_their_tasks_and_no_part_of_a_chord(is_c
         (chord(header, task.s()) if is_chord else header).delay()
         stored = take_all(app)
         numbers = [each["group_index"] for each in stored]
-        repeated = {each for each in numbers if numbers.count(each) > 1}
-        assert list(dict.fromkeys(numbers)) == list(range(40))
-        assert repeated <= set(lost) != set()
-        assert bool(repeated) != is_chord
+        assert lost
+        assert numbers == list(range(40))
         assert "x-deduplication-header" not in (Context(stored[0]).headers or {})
 
     monkeypatch.setattr(pipeline._ConfirmChannel, "_on_confirm", lose_connection)

@@ -86,6 +86,12 @@ CONFIRMS: Final = Patch(
     "basic_publish",
     "py-amqp turns confirms on in the same way, but only for all channels of a connection.",
 )
+CONNECT: Final = Patch(
+    "sender",
+    "kombu:Connection",
+    "_establish_connection",
+    "kombu's pools and its failover keep neither a subclass nor a transport, which must notice a silent member.",
+)
 BACKEND: Final = Patch(
     "sender",
     "celery:Celery",

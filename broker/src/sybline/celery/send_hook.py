@@ -1,9 +1,12 @@
-"""Lets the scheduler mark the tasks that an application's own code sends for an occurrence."""
+"""What the scheduler and the transport share with `setup` while it sends a task."""
 
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final, TypeAlias
 
+# With this, the scheduler marks the tasks that an application's own code sends for an occurrence.
 # It gets a task's name, the keywords of `send_task`, and the function that sends the task with such keywords.
 SendHook: TypeAlias = Callable[[str, dict[str, Any], Callable[[dict[str, Any]], Any]], Any]
 send_hook: Final[ContextVar[SendHook | None]] = ContextVar("send_hook", default=None)
+# Here `sybline://` keeps what it needs to resend that task, because kombu replaces the transport between attempts.
+unanswered_attempts: Final[ContextVar[dict[Any, Any] | None]] = ContextVar("unanswered_attempts", default=None)

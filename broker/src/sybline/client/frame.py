@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence
+from copy import copy
 from itertools import repeat
 from operator import itemgetter, mul
 from typing import Final, Self, TypeAlias
@@ -131,6 +132,12 @@ class Frame:
         self.key = key if is_plain and not (header_number or self.needs_release_after_0_2) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
+
+    def copy_for_resend(self) -> "Frame":
+        """Return a sent frame with the same messages and numbers, for which nobody waits yet."""
+        frame = copy(self)
+        frame.waiting, frame.earlier_acks, frame.is_done = [], (), False
+        return frame
 
     def _header_set_index(self, headers: EncodedHeaders) -> int:
         number = self.header_numbers.get(headers.items)

@@ -6,6 +6,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
 
@@ -16,6 +17,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 _STOP_S: Final = 10.0
 WAKE_S: Final = 1.0  # a Ctrl-C that comes just before Python begins to wait has no effect until the wait ends
+# `run` calls this before each of its waits. It returns the seconds until its next call, or raises to cancel the work.
+supervisor: Final[ContextVar[Callable[[], float] | None]] = ContextVar("supervisor", default=None)
 
 
 class ThreadQueue(Protocol[T]):
@@ -105,11 +108,12 @@ class LoopThread:
             )
         ended: ThreadQueue[asyncio.Task[T]] = new_thread_queue()
         work = _CrossThreadTask(partial(function, *values, **options), ended.put)
+        supervise = supervisor.get()
         try:
             self._schedule(self._begin, work)
             while True:
                 with suppress(queue.Empty):
-                    task = ended.get(timeout=WAKE_S)
+                    task = ended.get(timeout=WAKE_S if supervise is None else supervise())
                     if task.cancelled():  # by `stop`, which another thread called
                         raise ClosedError(outcome_unknown=True)
                     return task.result()

@@ -12,6 +12,7 @@ import secrets
 from collections import Counter, deque
 from contextlib import suppress
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 import grpc
 
@@ -43,6 +44,8 @@ ORDERED_FRAME_BYTES: Final = 128 * limits.KIB
 _PATH: Final = "/sybline.v1.Streams/Publish"
 _TOO_OLD: Final = "MEMBERS_TOO_OLD"
 _NO_ROUTING_KEYS: Final = "there is no routing key of number"  # How release 0.2.0 rejects an extended frame.
+# The producer and the frames that were in flight at each timeout, for as long as a caller keeps its error.
+timed_out: Final[WeakKeyDictionary[BrokerError, tuple[bytes, list[Frame]]]] = WeakKeyDictionary()
 
 
 class PublishStream:
@@ -186,6 +189,8 @@ class PublishStream:
             self._seal_frame()  # so that later messages get a frame with a deadline of its own
         for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
             error = self._timeout_error(is_sent=is_sent)
+            if is_sent:
+                timed_out[error] = self._producer, [each.copy_for_resend() for each in frames]
             for frame in frames:
                 if frame.bodies and frame.expire(now_s, error, is_sent=is_sent):
                     self.keep_error(error)

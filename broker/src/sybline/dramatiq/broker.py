@@ -16,7 +16,7 @@ from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
 from dramatiq.results import Results
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
+from pika.exceptions import AMQPChannelError, AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import (
@@ -26,6 +26,8 @@ from sybline.amqp_codec.properties import (
     UNIQUE_KEY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
+from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.dramatiq.connections import ConnectionWatch, connect, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (
     build_headers,
@@ -35,7 +37,9 @@ from sybline.dramatiq.headers import (
     running_message,
 )
 from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
+from sybline.jobs.failover import Send, SendTimeoutError, read_send_timeout
 from sybline.jobs.options import JobOptions, holds_key, without_key
+from sybline.jobs.producers import Producer, ProducerPool
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
 from sybline.jobs.support import (
     UnsupportedBrokerError,
@@ -52,11 +56,15 @@ class _Publish:
     delay_ms: int | None
     ttl_ms: int | None
     key_expires_ms: int | None  # Replaces the TTL if the cluster can, so that a worker still stores a result.
+    producer: Producer | None  # Without confirms, nothing keeps its numbers in order.
+    number: str = ""  # Its sequence header, until the broker has answered that attempt.
+    may_have_copy: bool = False  # An attempt without a number got no answer.
     is_duplicate: bool = False
 
 
 _ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
 _publish: ContextVar[_Publish | None] = ContextVar("publish", default=None)  # Of the message that this thread sends.
+_member: ContextVar[Any] = ContextVar("member", default=None)  # The parameters with which this thread connects.
 log = logging.getLogger(__name__)
 
 
@@ -67,6 +75,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         confirm_delivery: Whether a send waits until its message is stored.
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
+        send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. Default: no limit.
         queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
             queues, and removes those that are no longer given.
     """
@@ -78,8 +87,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         send_exceptions: bool = True,
         history: str | timedelta | int | None = None,
         queues: Mapping[str, Mapping[str, object]] | None = None,
+        send_timeout: float | timedelta | None = None,
         **options: Any,
     ) -> None:
+        self._send_timeout_s, self._producers = read_send_timeout(send_timeout), ProducerPool()
         self._history_ms = read_history_ms(history)
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
@@ -92,6 +103,40 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         super().declare_actor(actor)
 
     @property
+    def parameters(self) -> Any:
+        """The parameters of all members. dramatiq's own code sees one at a time while it connects."""
+        return _member.get() or self._parameters
+
+    @parameters.setter
+    def parameters(self, value: Any) -> None:
+        self._parameters = value
+
+    def _list_members(self) -> list[Any]:
+        return list(self._parameters) if isinstance(self._parameters, list | tuple) else [self._parameters]
+
+    def _connect(self, open_connection: Callable[[], Any]) -> Any:
+        def open_with(member: Any) -> Any:
+            token = _member.set(member)
+            try:
+                return open_connection()
+            finally:
+                _member.reset(token)
+
+        return connect(self._list_members(), open_with)
+
+    @property
+    def connection(self) -> Any:
+        if getattr(self.state, "connection", None) is None and _member.get() is None:
+            self._connect(lambda: self.connection)
+        connection = super().connection
+        watch_of(connection)
+        return connection
+
+    @connection.deleter
+    def connection(self) -> None:
+        RabbitmqBroker.connection.fdel(self)
+
+    @property
     def channel(self) -> Any:
         channel = super().channel
         if "basic_publish" not in vars(channel):  # dramatiq has no hook for headers.
@@ -100,7 +145,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             except UnsupportedBrokerError:
                 del self.connection  # Only a new one learns that the upgrade has ended.
                 raise
-            channel.basic_publish = partial(_publish_with_headers, channel.basic_publish, server["capabilities"])
+            channel.basic_publish = partial(
+                _publish_with_headers, channel.basic_publish, server["capabilities"], watch_of(channel.connection)
+            )
         return channel
 
     @channel.deleter
@@ -131,11 +178,16 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             message = message.copy()
             del message.options["traceback"]
         key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
-        token = _publish.set(_Publish(headers, headers.get(DELAY_HEADER) if delay is None else delay, ttl_ms, key_ms))
+        delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
+        token = _publish.set(_Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None))
         try:
-            return super().enqueue(message)  # With the delay, it would use its delay queue.
+            with Send(self._send_timeout_s):
+                return super().enqueue(message)  # With the delay, it would use its delay queue.
+        except SendTimeoutError as error:
+            raise ConnectionClosed(error) from None
         finally:
             _publish.reset(token)
+            self._producers.release(producer)
 
     def _stores_result(self, message: Any) -> bool:
         return any(isinstance(each, Results) and each._lookup_options(self, message)[0] for each in self.middleware)
@@ -177,7 +229,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             try:
                 arguments = {extensions.FREE_KEY_ARGUMENT: key}
                 self.channel.queue_declare(message.queue_name, passive=True, arguments=arguments)
-            except (AMQPError, AMQPConnectorException, OSError, UnsupportedBrokerError) as error:
+            except (AMQPError, AMQPConnectorException, ConnectionClosed, OSError, UnsupportedBrokerError) as error:
                 del self.connection
                 if is_last:
                     log.warning("The unique key %s stays taken until its message is acked: %r", key, error)
@@ -197,12 +249,14 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self.declare_queue(queue_name, ensure=True)
         if queue_name == q_name(queue_name):  # A delay queue holds only the messages of earlier senders.
             self._set_job_defaults(queue_name)
-        return ActorConsumer(super().consume(queue_name, prefetch, timeout))
+        consumer = self._connect(partial(super().consume, queue_name, prefetch, timeout))
+        watch_of(consumer.connection)
+        return ActorConsumer(consumer)
 
     def _name_connections(self) -> None:
         """Give this worker's later connections its name. The constructor may have run in another process."""
         name = f"dramatiq-{os.getpid()}@{socket.gethostname()}"
-        for each in self.parameters if isinstance(self.parameters, list) else [self.parameters]:
+        for each in self._list_members():
             each.client_properties = {"connection_name": name, **(each.client_properties or {})}
 
     def _set_job_defaults(self, queue: str) -> None:
@@ -229,17 +283,33 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
 
 def _publish_with_headers(
-    basic_publish: Callable[..., None], capabilities: dict[str, bool], *values: Any, **options: Any
+    basic_publish: Callable[..., None],
+    capabilities: dict[str, bool],
+    watch: ConnectionWatch,
+    *values: Any,
+    **options: Any,
 ) -> None:
-    if (publish := _publish.get()) is not None and publish.headers:
+    if (publish := _publish.get()) is None:
+        basic_publish(*values, **options)
+        return
+    if publish.headers:
         options["properties"].headers = publish.headers
         if publish.key_expires_ms is not None and capabilities.get(extensions.KEY_EXPIRY_CAPABILITY):
             options["properties"].headers = publish.headers | {UNIQUE_EXPIRES_HEADER: publish.key_expires_ms}
         elif publish.ttl_ms is not None:
             options["properties"].expiration = str(publish.ttl_ms)
+    if publish.producer is not None and capabilities.get(SEQUENCE_HEADER):
+        publish.number = publish.number or publish.producer.next_number()
+        options["properties"].headers = {**(options["properties"].headers or {}), SEQUENCE_HEADER: publish.number}
     try:
         basic_publish(*values, **options)
-    except UnroutableError as error:
-        if publish is None or error.messages[0].method.reply_text != extensions.DUPLICATE_TEXT:
+    except AMQPConnectionError:
+        publish.may_have_copy |= not publish.number
+        raise
+    except AMQPChannelError as error:
+        publish.number = ""  # A retry with the same number would only get this answer again.
+        if not isinstance(error, UnroutableError) or error.messages[0].method.reply_text != extensions.DUPLICATE_TEXT:
             raise
-        publish.is_duplicate = True
+        publish.is_duplicate = not publish.may_have_copy
+    finally:
+        watch.on_response()

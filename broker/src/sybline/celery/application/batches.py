@@ -2,18 +2,20 @@
 
 import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
+from celery import uuid
 from celery.utils.threads import get_ident
 from kombu.exceptions import OperationalError
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.application.connections import as_kombu_error, close_in_time, new_send
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, serialize
-from sybline.celery.application.task_headers import sent_chord, with_resend_key
+from sybline.celery.application.task_headers import sent_chord
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.links import AmqpLink, link_of
 
@@ -29,7 +31,8 @@ class OpenBatch:
         self.dropped_from_groups: set[str] = set()  # Task ids, until their group has marked its results.
         self.owner: object = _caller()
         self.required_header = ""  # If it is set, tasks without this header are sent singly.
-        self._pipeline = Pipeline(producer, timeout_s)
+        self._pipeline = Pipeline(producer, app.amqp.sybline_producers, timeout_s)
+        self._process = os.getpid()
         self._open: dict[int, OutgoingTask] = {}
         self._unrevoked: deque[OutgoingTask] = deque()
         self._is_amqp = isinstance(link_of(producer.connection), AmqpLink)
@@ -38,8 +41,8 @@ class OpenBatch:
         )
         self.error: BaseException | None = None
 
-    def add(self, task: OutgoingTask, producer: Any) -> None:
-        """Publish a task, for which Celery has chosen this producer."""
+    def add(self, task: OutgoingTask, send_alone: Callable[[], None]) -> None:
+        """Publish a task. `send_alone` does that with the producer that Celery has chosen, and waits."""
         # For a callback, Celery 5.7 turns kombu's retries off, and would itself repeat only the latest task.
         if not task.options.get("retry"):
             task.options["retry"] = task.call.get("retry", self.app.conf.task_publish_retry)
@@ -50,9 +53,11 @@ class OpenBatch:
             self.report.sent += 1
             if is_pipelined:
                 self._pipeline.add(task)
+                if sent_chord.get() is not None and not (task.number or task.resend_key):
+                    self._pipeline.flush()  # Nothing prevents its copy, so at most one part is at risk.
             else:
                 self._pipeline.flush()
-                task.publish(producer)
+                send_alone()
                 self._count(task)
         if not self._is_group:  # A group may hold the pool's only producer, which `rpc://` needs for this.
             self.revoke_duplicates()
@@ -60,20 +65,20 @@ class OpenBatch:
     def _can_pipeline(self, task: OutgoingTask) -> bool:
         if any(task.call.get(name) not in (None, self.producer) for name in ("producer", "publisher", "connection")):
             return False
-        headers = task.options["headers"]
-        if sent_chord.get() is not None and (UNIQUE_KEY_HEADER in headers or "task" not in headers):
-            return False  # It has a key already, or task protocol 1, so it cannot get a resend key.
         return self._is_amqp and self._has_confirms
 
     def _prepare(self, task: OutgoingTask) -> None:
         serialize(task)
-        if sent_chord.get() is not None:  # Backends count the finished parts, so a repeat would start the body early.
-            task.options["headers"] = with_resend_key(task.options["headers"])
+        headers = task.options["headers"]
+        if sent_chord.get() is not None and "task" in headers and UNIQUE_KEY_HEADER not in headers:
+            task.resend_key = uuid()
 
     def flush(self) -> None:
         """Wait for all confirms, or raise the error of the batch."""
         connection = self.producer.connection
-        with self.sending():
+        if self._process != os.getpid():  # A forked child is leaving the block. The tasks are its parent's.
+            return
+        with new_send(connection.transport_options), self.sending():
             try:
                 self._pipeline.flush()
             except (*connection.recoverable_connection_errors, *connection.recoverable_channel_errors) as error:
@@ -89,11 +94,12 @@ class OpenBatch:
         if self.error is not None:
             raise self.error.with_traceback(None)
         try:
-            yield
-            while self._pipeline.confirmed:
-                self._count(task := self._pipeline.confirmed.popleft())
-                if task.send_event is not None and task.state == "stored":
-                    task.send_event(self.producer)
+            with as_kombu_error():
+                yield
+                while self._pipeline.confirmed:
+                    self._count(task := self._pipeline.confirmed.popleft())
+                    if task.send_event is not None and task.state == "stored":
+                        task.send_event(self.producer)
         except BaseException as error:
             self._fail(error)
             raise
@@ -188,4 +194,7 @@ def open_batch(
 def _own_producer(app: Any) -> Iterator[Any]:
     """Yield a producer outside the pool. Code in the block may wait for the pool, or for a thread that does."""
     with app.connection_for_write() as connection:
-        yield app.amqp.Producer(connection, auto_declare=False)
+        try:
+            yield app.amqp.Producer(connection, auto_declare=False)
+        finally:
+            close_in_time(connection)

@@ -14,6 +14,7 @@ from kombu.serialization import dumps, loads
 
 from sybline.celery import patches
 from sybline.celery.application.batches import flush_batches, open_batch
+from sybline.celery.application.connections import establish
 from sybline.celery.application.sending import has_setup
 from sybline.celery.application.task_headers import TaskHeaders, retry_cause, sent_chord
 
@@ -25,6 +26,7 @@ _is_eager_send: ContextVar[bool] = ContextVar("is_eager_send", default=False)
 def wrap_calls() -> None:
     """Patch the classes. They behave as before for an application without `setup`."""
     patches.IS_DUPLICATE.apply(ResultBase, _IsDuplicate())
+    _wrap(patches.CONNECT, establish)
     _wrap(patches.SEND_GROUP, _send_group)
     _wrap(patches.SEND_CHORD, _send_chord)
     _wrap(patches.RETRY, _retry)

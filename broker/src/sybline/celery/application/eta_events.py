@@ -1,11 +1,13 @@
 """Reports a task's eta in the event `task-received`. Celery omits it, because the task has waited in the broker."""
 
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
 from celery import signals
+from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.envelope import ETA_HEADER, MALFORMED
 from sybline.celery.mixins import Extension, with_mixin
 
 _received_eta: ContextVar[str | None] = ContextVar("received_eta", default=None)
@@ -18,7 +20,10 @@ def report_etas(app: Any) -> None:
 
 
 def _note_eta(request: Any, **_: Any) -> None:
-    _received_eta.set(request.request_dict.get(ETA_HEADER))
+    _received_eta.set(None)
+    with suppress(*MALFORMED):  # Any program may have set the header.
+        eta = maybe_iso8601(request.request_dict[ETA_HEADER])
+        _received_eta.set(maybe_make_aware(eta, request.tzlocal).isoformat())
 
 
 class _Dispatcher(Extension):

@@ -1,4 +1,4 @@
-"""A task on its way to the broker, and how a single one is published."""
+"""A task on its way to the broker."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -12,6 +12,7 @@ from celery.backends.base import DisabledBackend
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.expiry import with_expiry
 from sybline.celery.links import link_of
+from sybline.celery.send_hook import unanswered_attempts
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 
@@ -28,13 +29,26 @@ class OutgoingTask:
     position: int = 0  # In its batch.
     has_backend: bool = False  # Whether its application stores results.
     is_debounced: bool = False
+    is_revocable: bool = True  # The relay of an outbox repeats a task with its id, so it can be its own duplicate.
+    eta: str = ""  # If the broker delays it.
     was_unroutable: bool = False
+    number: str = ""  # Its sequence header, until the broker has answered that attempt.
+    may_have_copy: bool = False  # An attempt without a number got no answer.
+    unanswered: dict[Any, Any] = field(default_factory=dict)  # See `unanswered_attempts`.
+    resend_key: str = ""  # Protects a part of a chord from that, on members before release 0.10.0.
     # A weak reference: in Celery 5.3, a result that is freed late cancels the wait of another one with its id.
     result: Callable[[], Any] | None = None
     send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.
 
+    def remove_eta(self) -> None:
+        """Keep a worker from waiting for the eta too, unless a receiver of a signal has chosen another one."""
+        if self.eta and self.options["headers"].get("eta") == self.eta:
+            self.options["headers"] = self.options["headers"] | {"eta": None}
+        elif self.eta and isinstance(self.body, dict) and self.body.get("eta") == self.eta:  # Task protocol 1.
+            self.body = self.body | {"eta": None}
+
     def publish(self, producer: Any) -> None:
-        """Publish the task with its retry policy, and wait for its confirm."""
+        """Publish the task with its retry policy, where no `Pipeline` can."""
         link = link_of(connection := producer.connection)
 
         def attempt() -> bool:
@@ -43,17 +57,26 @@ class OutgoingTask:
                 send()
                 return False
             link.check_broker(producer.channel)
-            may_be_stored, self.state = self.state == "unconfirmed", "unconfirmed"
+            self.may_have_copy |= self.state == "unconfirmed" and not self.unanswered
+            self.state, token = "unconfirmed", unanswered_attempts.set(self.unanswered)
             try:
                 return link.publish(producer.channel, send, needs_route=bool(self.options.get("declare")))
-            except (MessageNacked, *connection.channel_errors) as error:
-                if not (may_be_stored or isinstance(error, connection.connection_errors)):
-                    self.state = "rejected"
-                if isinstance(error, MessageNacked):  # It has no text.
-                    raise self.nack_error() from None
+            except connection.channel_errors as error:
+                if not isinstance(error, connection.connection_errors):
+                    self.on_rejected()
                 raise
+            finally:
+                unanswered_attempts.reset(token)
 
-        self.state = "duplicate" if self.with_retries(producer, attempt)() else "stored"
+        self.on_confirmed(is_duplicate=self.with_retries(producer, attempt)())
+
+    def on_confirmed(self, *, is_duplicate: bool) -> None:
+        """Note the broker's ack. A task that may have been dropped for its own copy counts as stored."""
+        is_in_doubt = self.may_have_copy and SCHEDULE_HEADER not in self.options["headers"]
+        self.state, self.number = "duplicate" if is_duplicate and not is_in_doubt else "stored", ""
+
+    def on_rejected(self) -> None:
+        self.state, self.number = "unconfirmed" if self.may_have_copy else "rejected", ""
 
     def options_for(self, producer: Any) -> dict[str, Any]:
         """Return the options for one attempt. They depend on what the producer's cluster supports."""
@@ -73,7 +96,7 @@ class OutgoingTask:
         return producer.connection.ensure(producer, attempt, **policy)
 
     def _has_result(self, app: Any) -> bool:
-        """Return whether the task has run. After a lost connection, it can be reported as its own duplicate."""
+        """Return whether the task has run. An application may send it again with the same id."""
         read = getattr(app.backend, "_get_task_meta_for", None)  # The public method would flush the batch again.
         return not (read is None or isinstance(app.backend, DisabledBackend)) and read(self.id)["status"] != "PENDING"
 
@@ -81,7 +104,8 @@ class OutgoingTask:
         """Store the result of a duplicate, so that nobody waits for it."""
         headers = self.options["headers"]
         # The copies of an occurrence share their id with the task that runs.
-        if not self.call.get("ignore_result") and SCHEDULE_HEADER not in headers and not self._has_result(app):
+        has_own_id = self.is_revocable and SCHEDULE_HEADER not in headers
+        if has_own_id and not self.call.get("ignore_result") and not self._has_result(app):
             request = Context(id=self.id, correlation_id=self.id, reply_to=self.options.get("reply_to"))
             reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
             app.backend.mark_as_revoked(self.id, reason, request=request)

@@ -1,20 +1,25 @@
-"""Publishes tasks over AMQP without waiting for each confirm, and sends the unconfirmed ones again after a failover."""
+"""Publishes tasks over AMQP with confirms, and sends the unconfirmed ones again after a failover (ADR-0064)."""
 
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from amqp.exceptions import RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import InconsistencyError, OperationalError
 from kombu.serialization import dumps
 from kombu.transport.pyamqp import Channel
 
 from sybline.amqp_codec.extensions import DUPLICATE_TEXT
+from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.celery.application.connections import WatchedConnection, write_in_time
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink
+from sybline.celery.application.task_headers import with_resend_key
+from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
+from sybline.celery.mixins import extend
+from sybline.jobs.failover import avoid
+from sybline.jobs.producers import Producer, ProducerPool
 
-UNCONFIRMED_MAX: Final = 200  # So many tasks can repeat after a lost connection.
+UNCONFIRMED_MAX: Final = 200  # It is within RESEND_WINDOW.
 UNCONFIRMED_BYTES_MAX: Final = 4 << 20
 
 
@@ -24,6 +29,9 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
         self.__dict__.pop("basic_publish", None)  # With `confirm_publish`, this is a variant that waits.
+        self.has_numbers = bool(connection.server_capabilities.get(SEQUENCE_HEADER))
+        self.task: OutgoingTask | None = None  # The one that kombu is publishing.
+        self.on_return: Callable[..., object] | None = None  # That of its producer.
         self.published = 0
         self.unconfirmed: dict[int, Callable[[bool], None]] = {}  # By number. Each is told whether it was acked.
         self.returned: dict[str | None, str] = {}  # The reply texts of returns, by correlation id.
@@ -40,14 +48,30 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
 
     @property
     def is_usable(self) -> bool:
-        return bool(self.is_counting and self.is_open and self.connection.connected)
+        return bool(self.is_counting and self.is_open and self.connection and self.connection.connected)
+
+    def basic_publish(self, message: Any, timeout: float | None = None, **options: Any) -> None:
+        """Add the headers against copies, after kombu and tracers have added theirs."""
+        task, self.task, properties = self.task, None, message.properties
+        if task is not None and task.resend_key and (task.may_have_copy or not task.number):
+            properties["application_headers"] = with_resend_key(message.headers, task.resend_key)
+        if task is not None and task.number:
+            properties["application_headers"] = {**message.headers, SEQUENCE_HEADER: task.number}
+        write_in_time(self.connection, partial(super().basic_publish, message, **options), timeout)
 
     def _on_confirm(self, is_acked: bool, tag: int, multiple: bool) -> None:
         for number in [each for each in self.unconfirmed if each <= tag] if multiple else [tag]:
             self.unconfirmed.pop(number)(is_acked)
 
-    def _on_return(self, error: Any, _exchange: str, _key: str, message: Any) -> None:
+    def _on_return(self, error: Any, exchange: str, key: str, message: Any) -> None:
         self.returned[message.properties.get("correlation_id")] = error.reply_text
+        if self.on_return is not None:
+            self.on_return(error, exchange, key, message)
+
+
+def can_pipeline(connection: Any) -> bool:
+    """Return whether a kombu connection uses `amqp://` with confirms."""
+    return isinstance(link_of(connection), AmqpLink) and bool(connection.transport_options.get("confirm_publish", True))
 
 
 def serialize(task: OutgoingTask) -> None:
@@ -58,10 +82,12 @@ def serialize(task: OutgoingTask) -> None:
 
 
 class Pipeline:
-    """The unconfirmed tasks of one producer. After an error, only `abort` may be called."""
+    """The unconfirmed tasks of one producer: those of a batch, or a single one."""
 
-    def __init__(self, producer: Any, timeout_s: float | None) -> None:
-        self._producer, self._default_timeout_s = producer, timeout_s
+    def __init__(self, producer: Any, numbers: ProducerPool, timeout_s: float | None = None) -> None:
+        self._producer, self._connection, self._default_timeout_s = producer, producer.connection, timeout_s
+        self._number_pool = numbers
+        self._numbers: Producer | None = None  # It is held while a task has one of its numbers.
         self._timeout_s = timeout_s
         self._channel: _ConfirmChannel | None = None
         self._open: dict[str | None, OutgoingTask] = {}  # By correlation id, in the order of the calls.
@@ -72,16 +98,41 @@ class Pipeline:
         self.confirmed: deque[OutgoingTask] = deque()  # For the owner to take.
 
     def add(self, task: OutgoingTask) -> None:
-        """Publish a serialized task. Wait only if too many are unconfirmed."""
-        declared, key = self._producer.connection.declared_entities, task.options.get("correlation_id")
-        # A declaration can close the channel, and has no timeout. A return is recognized by its correlation id.
+        """Publish a serialized task. Wait only if too many are unconfirmed. After an error, call only `abort`."""
+        declared, key = self._connection.declared_entities, task.options.get("correlation_id")
+        # A declaration can close the channel. A return is recognized by its correlation id.
         if key in self._open or any(hash(each) not in declared for each in task.options.get("declare") or ()):
             self.flush()
+        self._take(task)
+        self._run(UNCONFIRMED_MAX - 1)
+
+    def send(self, task: OutgoingTask) -> None:
+        """Publish a single task, and wait for its confirm. After an error, Celery may call this again."""
+        serialize(task)
+        if not self._open:
+            self._take(task)
+        try:
+            task.with_retries(self._producer, lambda: self._attempt_single(task))()
+        except BaseException:
+            self.abort()
+            raise
+
+    def _attempt_single(self, task: OutgoingTask) -> None:
+        try:
+            self._advance(0)
+        except TimeoutError:
+            self._leave_member()
+            raise
+        except self._connection.channel_errors:
+            if task.state == "unconfirmed" and self._channel is not None and not self._channel.is_counting:
+                task.on_rejected()
+            raise
+
+    def _take(self, task: OutgoingTask) -> None:
         self._timeout_s = task.options.get("confirm_timeout") or task.options.get("timeout") or self._default_timeout_s
-        self._open[key] = task
+        self._open[task.options.get("correlation_id")] = task
         self._unsent.append(task)
         self._bytes += len(task.body)
-        self._run(UNCONFIRMED_MAX - 1)
 
     def flush(self) -> None:
         """Wait until all tasks are confirmed."""
@@ -91,22 +142,34 @@ class Pipeline:
     def abort(self) -> None:
         """Drop the connection if it may be blocked, or in the middle of a frame."""
         if any(each.state == "unconfirmed" for each in self._open.values()):
-            self._producer.connection.collect()
-            self._producer.revive(self._producer.connection)
+            self._connection.collect()
+            self._producer.revive(self._connection)
+
+    def _leave_member(self) -> None:
+        """Drop the connection after the caller's own timeout. kombu's close would wait for the same confirm."""
+        if self._channel is not None and (connection := self._channel.connection) is not None:
+            if not connection.watch.is_blocked:
+                avoid(connection.watch.address, "it has not confirmed a task in time")
+            connection.collect()
 
     def _run(self, open_max: int) -> None:
         def attempt() -> None:
             try:
                 self._advance(open_max)
-            except (TimeoutError, RecoverableConnectionError, RecoverableChannelError) as error:
-                is_timeout = isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError)
-                if not is_timeout or self._channel is None or self._timeout_s is None:
+            except TimeoutError as error:
+                is_lost = error.errno is not None and not self._is_blocked  # The kernel has given up.
+                self._leave_member()
+                if is_lost or self._channel is None or self._timeout_s is None:
                     raise
-                # kombu does not retry this error. During an alarm, each retry could store the tasks once more.
+                # kombu does not retry this error, which would multiply the timeout.
                 text = f"the broker has confirmed no task for {self._timeout_s:g} seconds; it may have a resource alarm"
                 raise OperationalError(text) from error
 
         next(reversed(self._open.values())).with_retries(self._producer, attempt)()
+
+    @property
+    def _is_blocked(self) -> bool:
+        return bool(self._channel and self._channel.connection and self._channel.connection.watch.is_blocked)
 
     def _advance(self, open_max: int) -> None:
         channel = self._ensure_channel()
@@ -118,28 +181,41 @@ class Pipeline:
                 self._unsent.popleft()
             else:
                 channel.connection.drain_events(timeout=self._timeout_s)
+        if not self._open and self._numbers is not None:
+            self._number_pool.release(self._numbers)
+            self._numbers = None
 
     def _ensure_channel(self) -> _ConfirmChannel:
         if self._channel is None or not self._channel.is_usable:
             self._channel = None
             AmqpLink().check_broker(self._producer.channel)
-            connection = self._producer.channel.connection
-            own = (each for each in connection.channels.values() if isinstance(each, _ConfirmChannel))
-            self._channel = next((each for each in own if each.is_usable), None) or _ConfirmChannel(connection)
-            self._unsent = deque(self._open.values())
+            connection = extend(self._producer.channel.connection, WatchedConnection)  # It may be the caller's own.
+            channel = next((each for each in connection.channels.values() if isinstance(each, _ConfirmChannel)), None)
+            if channel is not None and not channel.is_usable:
+                channel.close()
+            self._channel = channel if channel is not None and channel.is_usable else _ConfirmChannel(connection)
+            self._queue_all()
         return self._channel
+
+    def _queue_all(self) -> None:
+        """Numbers must arrive in order, so a rejected task, which gets a new one, follows the unanswered ones."""
+        self._unsent = deque(sorted(self._open.values(), key=lambda each: (not each.number, each.number)))
 
     def _start_over(self) -> None:
         """Queue the nacked and returned tasks again. The retry policy decides whether a rejection ends the batch."""
-        self._producer.connection.declared_entities.clear()  # A queue may have been deleted since its declaration.
-        self._unsent, self._has_refusals = deque(self._open.values()), False
+        self._connection.declared_entities.clear()  # A queue may have been deleted since its declaration.
+        self._queue_all()
+        self._has_refusals = False
         rejection, self._rejection = self._rejection, None
         if rejection is not None:
             raise rejection
 
     def _write(self, channel: _ConfirmChannel, task: OutgoingTask) -> None:
-        on_confirm = partial(self._on_confirm, channel, task, task.state == "unconfirmed")
-        task.state = "unconfirmed"
+        if not (channel.has_numbers and task.number):
+            self._numbers = self._numbers or self._number_pool.acquire()
+            task.may_have_copy |= task.state == "unconfirmed"
+            task.number = self._numbers.next_number() if channel.has_numbers else ""
+        task.state, channel.task, channel.on_return = "unconfirmed", task, self._producer.on_return
         usual, self._producer.channel = self._producer.channel, channel
         try:
             self._producer.publish(
@@ -148,17 +224,18 @@ class Pipeline:
         finally:
             self._producer.channel = usual
         channel.published += 1
-        channel.unconfirmed[channel.published] = on_confirm
+        channel.unconfirmed[channel.published] = partial(self._on_confirm, channel, task)
 
-    def _on_confirm(self, channel: _ConfirmChannel, task: OutgoingTask, may_be_stored: bool, is_acked: bool) -> None:
+    def _on_confirm(self, channel: _ConfirmChannel, task: OutgoingTask, is_acked: bool) -> None:
         key = task.options.get("correlation_id")
         returned = channel.returned.pop(key, "")
         if is_acked and not (returned == "NO_ROUTE" and task.options.get("declare")):
-            task.state = "duplicate" if returned == DUPLICATE_TEXT else "stored"
+            task.on_confirmed(is_duplicate=returned == DUPLICATE_TEXT)
             self.confirmed.append(self._open.pop(key))
             self._bytes -= len(task.body)
             return
-        task.state, self._has_refusals = "unconfirmed" if may_be_stored else "rejected", True
+        task.on_rejected()
+        self._has_refusals = True
         if not is_acked:
             self._rejection = task.nack_error()
         elif task.was_unroutable:

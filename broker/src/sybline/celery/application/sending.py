@@ -8,7 +8,7 @@ import inspect
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from celery import Celery
@@ -16,14 +16,17 @@ from celery.utils.imports import instantiate
 
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.application import connections, outboxes
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.pipeline import Pipeline, can_pipeline
 from sybline.celery.application.result_keys import KeyFreeing
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.send_hook import send_hook
+from sybline.jobs.producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
@@ -48,7 +51,7 @@ def _create_amqp(base: Any, app: Any) -> Any:
 
 
 class _Application(Extension):
-    """Every task passes through `send_task`, except in eager mode."""
+    """Tasks pass through `send_task`, except in eager mode and in the relay of an outbox."""
 
     def send_task(self, name: str, *values: Any, **options: Any) -> Any:
         call = options | dict(zip(_PARAMETERS, values, strict=False))
@@ -57,16 +60,25 @@ class _Application(Extension):
             return hook(name, call, lambda changed: _send(self, OutgoingTask(name, changed), send, (), changed))
         return _send(self, OutgoingTask(name, call), send, values, options)
 
+    def connection_for_read(self, *values: Any, **options: Any) -> Any:
+        return connections.mark(self._inherited.connection_for_read(*values, **options))
+
+    def connection_for_write(self, *values: Any, **options: Any) -> Any:
+        return connections.mark(self._inherited.connection_for_write(*values, **options))
+
     def _get_backend(self) -> Any:
         return extend(self._inherited._get_backend(), _Backend)
 
 
 def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, options: dict[str, Any]) -> Any:
-    if (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
+    if outboxes.has_outbox(app.__class__):
+        options = options | outboxes.options_to_store(app, task)
+    elif (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
     token = _outgoing.set(task)
     try:
-        result = send(*values, **options)
+        with connections.as_kombu_error(), connections.new_send(app.conf.broker_transport_options):
+            result = send(*values, **options)
     finally:
         _outgoing.reset(token)
     if task.state in ("unconfirmed", "rejected"):
@@ -104,35 +116,47 @@ class _Backend(KeyFreeing):
 class _Amqp(Extension):
     app: Any
 
+    @cached_property
+    def sybline_producers(self) -> ProducerPool:
+        return ProducerPool()
+
     def _create_task_sender(self) -> Callable[..., Any]:
         send = self._inherited._create_task_sender()
 
         def send_task_message(producer: Any, name: str, message: Any, *values: Any, **options: Any) -> Any:
-            if (task := _outgoing.get()) is not None:
-                headers = TaskHeaders(self.app, name, task.call | {"headers": options.get("headers")})
-                options |= _adapt_message(task, message, headers, producer.connection)
-                producer = _TaskProducer(self.app, task, message.headers, producer)
-            return send(producer, name, message, *values, **options)
+            def send_as(task: OutgoingTask, *, is_relayed: bool) -> Any:
+                call = task.call | {"headers": options.get("headers")}
+                own = TaskHeaders(self.app, name, call, is_relayed=is_relayed)
+                changed = options | _adapt_message(task, message, own, producer.connection)
+                return send(_TaskProducer(self.app, task, message.headers, producer), name, message, *values, **changed)
+
+            relayed = options.pop(outboxes.RELAYED_OPTION, None)
+            if (task := _outgoing.get()) is not None and not task.id:
+                return send_as(task, is_relayed=False)
+            options["headers"] = {**(options.get("headers") or {}), **(relayed or {})}
+            call = outboxes.read_call(self.app, message, options) | {"producer": producer}
+            with connections.as_kombu_error(), connections.new_send(producer.connection.transport_options):
+                return send_as(OutgoingTask(name, call, is_revocable=False), is_relayed=relayed is not None)
 
         return send_task_message
 
 
 def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connection: Any) -> dict[str, Any]:
     """Move a message's delay to the broker, and return the options that its publish needs."""
-    fields = message.headers if "id" in message.headers else message.body  # The latter with task protocol 1.
+    fields = outboxes.fields_of(message)
     task.id, delay, settings = fields["id"], own.delay_headers(), connection.transport_options
     headers = own.error_headers() | own.values if settings.get("send_exceptions", True) else own.values
     if link_of(connection) is None:
         if task.call.get("countdown") or task.call.get("eta"):
             fields["eta"] = fields["eta"] or delay[ETA_HEADER]
         return {"headers": headers}
+    if delay:  # Receivers of the publish signals still see it.
+        task.eta = fields["eta"] = delay[ETA_HEADER] = fields["eta"] or delay[ETA_HEADER]
+        if message.sent_event:
+            message.sent_event["eta"] = task.eta
     headers = own.debounce_headers | headers | delay
     if own.debounce_headers:  # Nothing would end the wait for the result of a replaced call.
         fields["ignore_result"] = task.is_debounced = True
-    if delay:
-        fields["eta"] = None
-        if message.sent_event:
-            message.sent_event["eta"] = delay[ETA_HEADER]
     if not settings.get("confirm_publish", True):
         return {"headers": headers}
     if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
@@ -145,6 +169,7 @@ class _TaskProducer:
 
     def __init__(self, app: Any, task: OutgoingTask, headers: dict[str, Any], producer: Any) -> None:
         self._app, self._task, self._headers, self._producer = app, task, headers, producer
+        self._pipeline: Pipeline | None = None
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._producer, name)
@@ -153,6 +178,7 @@ class _TaskProducer:
         task = self._task
         if task.state == "unsent" or options.get("headers") is self._headers:
             task.body, task.options = body, options
+            task.remove_eta()
             task.has_backend = bool(self._app.backend_cls or self._app.conf.result_backend)
             self._publish_task()
         elif task.state == "stored":  # A monitor would show a duplicate as pending forever.
@@ -162,6 +188,13 @@ class _TaskProducer:
 
     def _publish_task(self) -> None:
         if (batch := batch_of(self._app, self._task)) is None:
-            self._task.publish(self._producer)
+            self._send_alone()
         else:
-            batch.add(self._task, self._producer)
+            batch.add(self._task, self._send_alone)
+
+    def _send_alone(self) -> None:
+        if can_pipeline(self._producer.connection):
+            self._pipeline = self._pipeline or Pipeline(self._producer, self._app.amqp.sybline_producers)
+            self._pipeline.send(self._task)
+        else:
+            self._task.publish(self._producer)

@@ -6,7 +6,6 @@ from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, Final
 
-from celery import uuid
 from celery._state import _task_stack
 from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
@@ -54,11 +53,13 @@ class TaskHeaders:
         ValueError: an option of the task is wrong.
     """
 
-    def __init__(self, app: Any, name: str, options: Mapping[str, Any]) -> None:
-        if misplaced := sorted(options.keys() & OPTION_NAMES):  # Celery would ignore it.
+    def __init__(self, app: Any, name: str, options: Mapping[str, Any], *, is_relayed: bool = False) -> None:
+        """With `is_relayed`, the given headers have the task's options already."""
+        stamps = options.get("stamped_headers") or ()
+        if misplaced := sorted((options.keys() & OPTION_NAMES).difference(stamps)):  # Celery would ignore it.
             raise TypeError(f"{name}: {misplaced[0]} is an option of a task, not of a call; set it in @app.task(…)")
         self._app, self._name, self._options = app, name, options
-        self._own = find_options(app, name)
+        self._own = None if is_relayed else find_options(app, name)
         self._args, self._kwargs = options.get("args") or (), options.get("kwargs") or {}
         self._running = app.current_worker_task
         self._request = self._running.request if self._running else None
@@ -66,7 +67,8 @@ class TaskHeaders:
         self.values = self._read_given()
         # An old worker retries a call whose arguments only a newer one accepts.
         with suppress(*([TypeError] if options.get("retries") else [])):
-            self._add_tenant()
+            if not is_relayed:
+                self._add_tenant()
             if self._own is not None:
                 self.values = self._own.unique_headers(self._args, self._kwargs, self._tenant) | self.values
         key = self.values.get(UNIQUE_KEY_HEADER)
@@ -132,10 +134,10 @@ class TaskHeaders:
             return {}
         now: datetime = self._app.now()
         if countdown:
-            eta = datetime.fromtimestamp(now.timestamp() + countdown, now.tzinfo)
-        else:
-            eta = maybe_make_aware(maybe_iso8601(given), self._app.timezone)
-        return {DELAY_HEADER: to_delay_ms(self._name, eta.timestamp() - now.timestamp()), ETA_HEADER: eta.isoformat()}
+            given = datetime.fromtimestamp(now.timestamp() + countdown, now.tzinfo)
+        eta = maybe_make_aware(maybe_iso8601(given), self._app.timezone)
+        text = given.isoformat() if isinstance(given, datetime) else given  # As in Celery, it may lack a zone.
+        return {DELAY_HEADER: to_delay_ms(self._name, eta.timestamp() - now.timestamp()), ETA_HEADER: text}
 
     def error_headers(self) -> dict[str, Any]:
         """Return the header with the exception that has caused a retry."""
@@ -143,10 +145,10 @@ class TaskHeaders:
         return {} if cause is None else {_ERROR_HEADER: describe_error(cause)}
 
 
-def with_resend_key(headers: dict[str, Any]) -> dict[str, Any]:
-    """Add a key that no other call has, so that the broker stores the task once however often it is sent."""
+def with_resend_key(headers: dict[str, Any], key: str) -> dict[str, Any]:
+    """Add a key that no other call has, so that members without sequence numbers store a resent task once."""
     return headers | {
-        UNIQUE_KEY_HEADER: f"{_RESEND_KEY_PREFIX}{uuid()}",
+        UNIQUE_KEY_HEADER: f"{_RESEND_KEY_PREFIX}{key}",
         UNIQUE_UNTIL_HEADER: "none",
         UNIQUE_FOR_HEADER: _RESEND_KEY_MS,
         # This becomes `request.headers`. So no worker copies the key to a retry or a subtask, even without `setup`.

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER
-from sybline.celery.envelope import MALFORMED
+from sybline.celery.envelope import ETA_HEADER, MALFORMED
 from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
 from sybline.client.queue_info import QueueInfo
 from sybline.clock import Clock, SystemClock
@@ -33,6 +33,14 @@ def seconds_until_due(headers: Mapping[str, Any]) -> float:
         eta = datetime.fromisoformat(headers["eta"])
         return 0.0 if eta.tzinfo is None else max(0.0, eta.timestamp() - clock.wall_ms() / 1000)
     return 0.0
+
+
+def seconds_in_broker(headers: Mapping[str, Any]) -> float:
+    """Return the delay of a task from `setup`. Only that has known the zone of an eta without one."""
+    with suppress(*MALFORMED):
+        if datetime.fromisoformat(headers[ETA_HEADER]).tzinfo is not None:
+            return seconds_until_due({"eta": headers[ETA_HEADER]})
+    return float(headers.get(DELAY_HEADER, 0)) / 1000
 
 
 def consumer_timeout_s(queue: QueueInfo) -> float:

@@ -19,6 +19,7 @@ from sybline.celery.transport.declarations import TEMPORARY, Declarations
 from sybline.celery.transport.notices import log_once
 from sybline.celery.transport.results import is_result_queue
 from sybline.celery.transport.routing import Destination, destinations_of
+from sybline.celery.transport.sends import publish_once
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
@@ -87,7 +88,7 @@ class Publisher:
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
         if ETA_HEADER in (headers := message["headers"]) and not headers.get("eta"):
-            return countdowns.seconds_until_due({"eta": headers[ETA_HEADER]})
+            return countdowns.seconds_in_broker(headers)
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
         may_hold = 0 < due_in_s <= countdowns.HELD_S and countdowns.may_task_wait_in_worker(message["headers"])
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
@@ -168,7 +169,7 @@ class Publisher:
         """
         if _has_rules(options) or ((options or to.exchange) and monotonic() >= self._too_old_until_s):
             try:
-                return broker.publish(to.key, body, **(options | {"exchange": to.exchange}))
+                return publish_once(broker, to.key, body, **(options | {"exchange": to.exchange}))
             except BrokerError as error:
                 if error.reason != "MEMBERS_TOO_OLD" or _has_rules(options):
                     raise
@@ -177,7 +178,7 @@ class Publisher:
             raise PublishError("the cluster does not support exchanges yet", "MEMBERS_TOO_OLD")
         if options.keys() - {"delay"}:  # a worker delays the task itself
             log_once("Messages have no priority and do not expire in their queue until all members run release 0.3.0")
-        return broker.publish(to.key, body)
+        return publish_once(broker, to.key, body)
 
 
 def _or_raise(outcome: Skipped | BaseException | None) -> Skipped | None:

@@ -15,12 +15,14 @@ from typing import Final
 
 from sybline.addresses import host_and_port
 from sybline.celery.transport.inbox import Inbox
+from sybline.celery.transport.sends import supervised
 from sybline.client import forks
 from sybline.client.access import Access
 from sybline.client.blocking import BlockingBroker
 from sybline.client.broker import Broker
 from sybline.client.errors import AuthenticationError, BrokerError, UnavailableError
 from sybline.client.http2 import Http2Channel
+from sybline.jobs.failover import Send, SendTimeoutError, current_send, shortest
 
 # For so long after a call has timed out, further ones first send a short ping, and fail if that does. Celery's default
 # retries end within this time, so they do not multiply the timeout. A longer retry policy gets further full attempts.
@@ -39,6 +41,9 @@ class _SharedClientEntry:
 _lock = threading.Lock()  # never held during I/O
 _shared: dict[_Key, _SharedClientEntry] = {}
 _timeouts: dict[_Key, float] = {}  # when the last call timed out
+_last_members: dict[
+    _Key, int
+] = {}  # Where each closed client has ended. The next one must not find a silent one again.
 _accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the renewed file of each login that worked.
 
 
@@ -72,21 +77,28 @@ class SharedBroker:
         self.inbox = Inbox()
         with _lock:
             if self._key not in _shared:
-                _shared[self._key] = _SharedClientEntry(
-                    Broker(access, timeout=timeout_s, open_channel=Http2Channel).blocking()
-                )
+                broker = Broker(access, timeout=timeout_s, open_channel=Http2Channel)
+                members = broker._connection.members
+                members.current = _last_members.get(self._key, members.current)
+                _shared[self._key] = _SharedClientEntry(broker.blocking())
             self._shared = _shared[self._key]
             self._shared.inboxes.add(self.inbox)
         self.client = self._shared.broker
         with ExitStack() as undo:
             undo.callback(self.close)
             if self._timed_out_recently() or not self.client.is_connected:
-                _check_reachable(access.addresses, connect_timeout_s)
+                first, send = self._member, current_send.get() or Send()
+                limit_s = shortest(connect_timeout_s, send.remaining_s())
+                _check_reachable([*access.addresses[first:], *access.addresses[:first]], limit_s)
                 with self.use_client() as client:
                     client.ping()
             undo.pop_all()
         if access.rotated_credential_file is not None:
             _accepted.add(self._login)
+
+    @property
+    def _member(self) -> int:
+        return self.client._async_broker._connection.members.current
 
     @contextmanager
     def use_client(self) -> Iterator[BlockingBroker]:
@@ -95,13 +107,13 @@ class SharedBroker:
         Raises:
             UnavailableError: a call timed out, or the token or certificate file is no longer accepted.
         """
-        with self._treat_late_credential_renewal_as_outage():
+        with self._treat_late_credential_renewal_as_outage(), supervised(self.client):
             if self._timed_out_recently():
                 self.client.ping(timeout=self._ping_s)
                 _timeouts.pop(self._key, None)
             try:
                 yield self.client
-            except UnavailableError:
+            except (UnavailableError, SendTimeoutError):
                 _timeouts[self._key] = monotonic()
                 raise
 
@@ -140,6 +152,8 @@ class SharedBroker:
             if self._shared.inboxes:
                 return
             del _shared[self._key]
+        if (runtime := self.client._runtimes.get(forks.process)) is not None:
+            _last_members[self._key] = runtime.broker._connection.members.current
         if self._timed_out_recently():  # the logout would time out too, while the caller waits for its error
             threading.Thread(target=self._log_out, name="sybline logout", daemon=True).start()
         else:

@@ -1,0 +1,228 @@
+"""Lets the `amqp://` connections of an application with `setup` leave a silent member (ADR-0065)."""
+
+import math
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cached_property, partial
+from time import monotonic
+from typing import Any
+
+from amqp.exceptions import RecoverableChannelError, RecoverableConnectionError
+from kombu.exceptions import OperationalError
+from kombu.utils.url import parse_url
+
+from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.celery.mixins import Extension, extend, with_mixin
+from sybline.client.forks import release_descriptor
+from sybline.jobs import failover
+from sybline.jobs.failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+
+
+class _MarkedOptions(dict[str, Any]):
+    """Marks a connection. kombu's pools and its failover keep no subclass of that, but pass its options on."""
+
+    def __repr__(self) -> str:  # It is part of a pool's key, so an application without `setup` has another pool.
+        return f"setup({super().__repr__()})"
+
+    def __reduce__(self) -> Any:
+        return dict, (dict(self),)
+
+
+def mark(connection: Any) -> Any:
+    """Have a new kombu connection and its clones watched, and return it."""
+    failover.read_send_timeout(connection.transport_options.get("send_timeout"))
+    connection.transport_options = _MarkedOptions(connection.transport_options)
+    return connection
+
+
+def new_send(transport_options: dict[str, Any]) -> Send:
+    """Return a send whose deadline counts from now."""
+    return Send(failover.read_send_timeout(transport_options.get("send_timeout")))
+
+
+@contextmanager
+def as_kombu_error() -> Iterator[None]:
+    """Report a deadline with the error that callers catch. Inside the block, no retry policy knows it."""
+    try:
+        yield
+    except SendTimeoutError as error:
+        raise OperationalError(str(error)) from None
+
+
+def close_in_time(connection: Any) -> None:
+    """Close a kombu connection whose tasks have their confirms. One that a fork has inherited is only dropped."""
+    if _is_amqp(connection) and connection.connected:
+        with suppress(SendTimeoutError), new_send(connection.transport_options):
+            connection.close()
+
+
+def establish(original: Callable[[], Any], client: Any, *_: Any) -> Any:
+    """Connect a kombu connection to one of its members. kombu would spend its whole deadline on the first."""
+    if not isinstance(client.transport_options, _MarkedOptions) or not _is_amqp(client):
+        return original()
+    urls = {_address(client.hostname, client.port): ""}  # kombu's failover strategy has chosen the first.
+    for url in client.alt:
+        if "://" in url:
+            urls[_address((parts := parse_url(url))["hostname"], parts["port"])] = url
+    addresses = list(urls)
+
+    def connect(at: int, limit_s: float) -> Any:
+        if (url := urls[addresses[at]]) and addresses[at] != _address(client.hostname, client.port):
+            client.switch(url)
+        if _is_amqp(client):
+            transport = extend(client.transport, _WatchedTransport)
+            chosen = with_mixin(type(transport).Connection, WatchedConnection)
+            transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s)
+        return original()
+
+    return failover.connect_to_any(
+        current_send.get() or Send(), addresses, connect, client.recoverable_connection_errors
+    )
+
+
+def _is_amqp(client: Any) -> bool:
+    return bool(client.transport.driver_name == "py-amqp")
+
+
+def _address(host: str | None, port: int | None) -> str:
+    """Return a name that stays the same when kombu fills in its defaults."""
+    host = "127.0.0.1" if host in (None, "localhost") else host
+    return f"{host}" if port in (None, 5671, 5672) else f"{host}:{port}"
+
+
+def _create_connection(chosen: Any, address: str, limit_s: float, **options: Any) -> Any:
+    options["connect_timeout"] = shortest(options["connect_timeout"], limit_s)
+    options["client_properties"] = {**(options.get("client_properties") or {}), PING_CAPABILITY: True}
+    connection = chosen(**options)
+    connection.address, connection.process = address, os.getpid()
+    return connection
+
+
+class _WatchedTransport(Extension):
+    def verify_connection(self, connection: Any) -> Any:
+        if connection.is_inherited:  # Two processes would read each other's confirms.
+            connection.collect()
+        return self._inherited.verify_connection(connection)
+
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        self._inherited.register_with_event_loop(connection, loop)
+        connection.watch_in_loop(loop)
+
+
+class WatchedConnection(Extension):
+    """A mixin for py-amqp's connection. None of its waits outlasts a silent member, or the deadline of a send."""
+
+    address = ""
+    process = 0
+    bytes_recv: int  # py-amqp counts frames in it.
+    channels: dict[int, Any]
+    client_properties: dict[str, Any]
+    connected: bool
+    host: str
+    on_blocked: Any
+    on_open: Any
+    on_unblocked: Any
+    read_timeout: float | None
+    server_capabilities: dict[str, Any]
+    sock: Any
+    _loop_timer: Any = None
+
+    @cached_property
+    def watch(self) -> SilenceWatch:
+        has_pings = PING_CAPABILITY in self.client_properties and self.server_capabilities.get(PING_CAPABILITY)
+        watch = SilenceWatch(self.address or self.host, self._inherited.send_heartbeat if has_pings else None)
+
+        def set_blocked(is_blocked: bool, callback: Any, *reason: str) -> None:
+            watch.is_blocked = is_blocked
+            if callback:
+                callback(*reason)
+
+        self.on_blocked = partial(set_blocked, True, self.on_blocked)
+        self.on_unblocked = partial(set_blocked, False, self.on_unblocked)
+        return watch
+
+    @property
+    def is_inherited(self) -> bool:
+        return self.process not in (0, os.getpid())
+
+    def drain_events(self, timeout: float | None = None) -> None:
+        """Wait for a method. Heartbeats do not restart the timeout, because our pings cause some."""
+        send = current_send.get()
+        if not self.on_open.ready:
+            self._inherited.drain_events(timeout if send is None else shortest(timeout, send.remaining_s()))
+            return
+        if timeout == 0:
+            while not self._read_frame(0):
+                pass
+            return
+        left_s = timeout or self.sock.gettimeout() or self.read_timeout or math.inf
+        if send is None and any(each.is_closing for each in self.channels.values()):
+            send = Send()  # A close deserves no more time than a send.
+        self._wait(left_s, send)
+
+    def _wait(self, left_s: float, send: Send | None) -> None:
+        while left_s > 0:
+            waited_s = min(left_s, failover.WORKER_TICK_S if send is None else failover.SENDER_TICK_S)
+            began_s, frames = monotonic(), self.bytes_recv
+            try:
+                if self._read_frame(waited_s):
+                    return
+                waited_s = monotonic() - began_s
+            except TimeoutError as error:
+                if error.errno is not None or frames != self.bytes_recv:  # It is the kernel's, or a callback's.
+                    raise
+            left_s -= waited_s
+            self._check(waited_s, send)
+        raise TimeoutError("timed out")
+
+    def _read_frame(self, timeout_s: float) -> bool:
+        watch = self.watch
+        if self._inherited.blocking_read(timeout_s):
+            watch.on_response()
+            return True
+        watch.on_frame()
+        return False
+
+    def _check(self, waited_s: float, send: Send | None) -> None:
+        try:
+            self.watch.check(waited_s, send)
+        except (ConnectionError, SendTimeoutError):
+            self.collect()
+            raise
+
+    def watch_in_loop(self, loop: Any) -> None:
+        """Watch the member while a worker's loop reads this connection, and so never waits in `drain_events`."""
+
+        def tick() -> None:
+            if self.connected and self.sock.fileno() in loop.readers:
+                self._loop_timer = loop.call_later(failover.WORKER_TICK_S, tick)
+                self._check(failover.WORKER_TICK_S, None)
+
+        if self._loop_timer is not None:
+            self._loop_timer.cancel()
+        self._loop_timer = loop.call_later(failover.WORKER_TICK_S, tick)
+
+    def collect(self) -> None:
+        if self.connected:
+            with suppress(OSError):
+                if self.is_inherited:  # py-amqp's shutdown would end the parent's connection.
+                    release_descriptor(self.sock.fileno())
+                self.sock.settimeout(0)  # TLS would wait for the member's last word.
+        self._inherited.collect()
+
+
+def write_in_time(connection: WatchedConnection, write: Callable[..., object], own_s: float | None) -> None:
+    """Call py-amqp's publish with a timeout, because the socket of a silent member fills up."""
+    send, watch = current_send.get() or Send(), connection.watch
+    limit_s = min(send.remaining_s(), math.inf if watch.is_blocked else failover.RESPONSE_S)
+    timeout_s = shortest(own_s, limit_s)
+    try:
+        write(timeout=timeout_s)
+    except (RecoverableConnectionError, RecoverableChannelError) as error:
+        if not isinstance(cause := error.__context__, TimeoutError):
+            raise
+        connection.collect()  # It may be in the middle of a frame.
+        if watch.is_blocked or (timeout_s == own_s and cause.errno is None):
+            raise TimeoutError(str(error)) from error
+        raise watch.leave("it has stopped reading") from error

@@ -1,0 +1,98 @@
+"""Lets the connections of `SyblineBroker` leave a silent member (ADR-0065)."""
+
+import time
+from collections.abc import Callable, Sequence
+from copy import copy
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from dramatiq.errors import ConnectionClosed
+from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
+from pika.exceptions import AMQPConnectionError, StreamLostError
+from pika.frame import Heartbeat
+
+from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.jobs import failover
+from sybline.jobs.failover import Send, SendTimeoutError, SilenceWatch, current_send
+
+T = TypeVar("T")
+CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.
+_LAST_CONNECT_S: Final = 9.0  # A member ends a login after ten seconds, and dramatiq would retry that six times.
+_ERRORS: Final = (AMQPConnectionError, ConnectionClosed, OSError)
+
+
+def _address(parameters: Any) -> str:
+    return f"{parameters.host}:{parameters.port}"
+
+
+def connect(members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
+    """Call a function that connects with the parameters of one member after the other."""
+    send = current_send.get() or Send()
+
+    def attempt(at: int, limit_s: float) -> T:
+        chosen = copy(members[at])
+        if chosen.stack_timeout == chosen.DEFAULT_STACK_TIMEOUT:
+            chosen.stack_timeout = CONNECT_S if send.connect_timeouts < failover.SPARE_CONNECTS else _LAST_CONNECT_S
+        chosen.stack_timeout, chosen.connection_attempts = failover.shortest(chosen.stack_timeout, limit_s), 1
+        chosen.client_properties = {**(chosen.client_properties or {}), PING_CAPABILITY: True}
+        try:
+            return open_with(chosen)
+        except AMQPConnectorStackTimeout as error:
+            raise TimeoutError(str(error)) from error
+
+    try_all = partial(failover.connect_to_any, send, list(map(_address, members)), attempt, _ERRORS)
+    for _ in range(members[-1].connection_attempts - 1):  # pika too takes these two from the last member.
+        try:
+            return try_all()
+        except _ERRORS:
+            time.sleep(min(members[-1].retry_delay, send.remaining_s()))
+    try:
+        return try_all()
+    except TimeoutError as error:
+        raise ConnectionClosed(error) from error
+
+
+class ConnectionWatch:
+    """A timer on the loop of a blocking connection, which runs only while a thread waits for the member."""
+
+    def __init__(self, connection: Any) -> None:
+        self._inner = inner = connection._impl  # The blocking one defers callbacks until its wait has ended.
+        has_pings = inner.server_properties.get("capabilities", {}).get(PING_CAPABILITY)
+        ping = partial(inner._send_frame, Heartbeat()) if has_pings else None
+        self._watch = SilenceWatch(_address(inner.params), ping)
+        self._received, self._unwritten = inner.bytes_received, 0
+        inner.add_on_connection_blocked_callback(partial(self._set_blocked, True))
+        inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))
+        inner.ioloop.call_later(failover.SENDER_TICK_S, self._tick)
+
+    def _set_blocked(self, is_blocked: bool, *_: Any) -> None:
+        self._watch.is_blocked = is_blocked
+
+    def on_response(self) -> None:
+        """Note that the member has answered a publish."""
+        self._received = self._inner.bytes_received
+        self._watch.on_response()
+
+    def _tick(self) -> None:
+        inner = self._inner
+        if inner.is_closed:
+            return
+        if 0 < (unwritten := inner._get_write_buffer_size()) < self._unwritten:  # A large message is on its way.
+            self._watch.on_response()
+        elif inner.bytes_received != self._received:
+            self._watch.on_frame()
+        self._received, self._unwritten = inner.bytes_received, unwritten
+        try:
+            self._watch.check(failover.SENDER_TICK_S, current_send.get())
+        except (ConnectionError, SendTimeoutError) as error:
+            inner._terminate_stream(StreamLostError(str(error)))
+        else:
+            inner.ioloop.call_later(failover.SENDER_TICK_S, self._tick)
+
+
+def watch_of(connection: Any) -> ConnectionWatch:
+    """Return the watch of a blocking connection, and start it at the first call."""
+    if "sybline_watch" not in vars(connection):
+        connection.sybline_watch = ConnectionWatch(connection)
+    watch: ConnectionWatch = connection.sybline_watch
+    return watch

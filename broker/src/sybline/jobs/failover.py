@@ -1,0 +1,155 @@
+"""When a job framework's connection leaves its member, and which member it tries next (ADR-0065)."""
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from time import monotonic
+from typing import Final, Self, TypeVar
+
+from sybline.util.durations import to_seconds
+
+T = TypeVar("T")
+SENDER_SILENCE_S: Final = 6.0  # Behind a proxy, two connects of 4 s may reach the same member after this.
+WORKER_SILENCE_S: Final = 15.0  # By then the cluster has ended the sessions of a hung member.
+REPEATED_SILENCE_S: Final = 1.0  # For a member that another connection of this process has just left.
+RESPONSE_S: Final = 10.0  # A member may answer pings, and yet be unable to commit. An election takes less.
+SENDER_TICK_S: Final = 0.25
+WORKER_TICK_S: Final = 1.0
+SPARE_CONNECTS: Final = 2  # So many connects of a send may time out without using up one of its retries.
+_left_at_s: dict[str, float] = {}  # When this process last gave up on each of its configured addresses.
+log = logging.getLogger(__name__)
+
+
+class SendTimeoutError(Exception):
+    """A send has reached its deadline. Each framework converts this to an error that it does not retry."""
+
+
+def read_send_timeout(value: object) -> float:
+    """Return the seconds of the setting `send_timeout`, or raise ValueError."""
+    seconds = math.inf if value is None else to_seconds(value)
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not seconds > 0:
+        raise ValueError(f"send_timeout must be a positive number of seconds or None, not {value!r}")
+    return seconds
+
+
+class Send:
+    """One call that sends a job, with all its attempts. Within its block, it is the `current_send`."""
+
+    def __init__(self, timeout_s: float = math.inf) -> None:
+        self.timeout_s = timeout_s
+        self.connect_timeouts = 0
+        self._ends_s = monotonic() + timeout_s
+
+    def __enter__(self) -> Self:
+        self._token = current_send.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        current_send.reset(self._token)
+
+    def remaining_s(self) -> float:
+        """Return the time until the deadline, or raise SendTimeoutError."""
+        if (left_s := self._ends_s - monotonic()) <= 0:
+            text = f"the broker has not confirmed the job within the send_timeout of {self.timeout_s:g} seconds"
+            raise SendTimeoutError(f"{text}; it may still be stored")
+        return left_s
+
+    def limit_s(self, usual_s: float) -> float:
+        """Return the time for one member, which leaves some of the send's for another."""
+        return min(usual_s, self.timeout_s / 2)
+
+
+current_send: Final[ContextVar[Send | None]] = ContextVar("current_send", default=None)
+
+
+def shortest(timeout_s: float | None, limit_s: float) -> float | None:
+    """Return a library's timeout, for which None is infinite, within a limit."""
+    return limit_s if limit_s < (timeout_s or math.inf) else timeout_s
+
+
+def avoid(address: str, why: str) -> None:
+    """Have new connections try the other members first."""
+    log.warning("Leaving the broker at %s: %s", address, why)
+    _left_at_s[address] = monotonic()
+
+
+def left_at_s(address: str) -> float:
+    """Return the key by which addresses are tried."""
+    return _left_at_s.get(address, -math.inf)
+
+
+def connect_to_any(
+    send: Send, addresses: Sequence[str], connect: Callable[[int, float], T], errors: tuple[type[Exception], ...]
+) -> T:
+    """Connect to the first member that responds, or raise the last error.
+
+    `connect` gets the index of an address and the most seconds that it may take, and raises TimeoutError after those or
+    its own. Such an address is tried again, because it may be that of a proxy.
+    """
+    waiting = deque(sorted(range(len(addresses)), key=lambda at: left_at_s(addresses[at])))
+    while True:
+        at = waiting.popleft()
+        try:
+            return connect(at, send.limit_s(send.remaining_s()))
+        except TimeoutError:
+            avoid(addresses[at], "it has not completed a login in time")
+            send.connect_timeouts += 1
+            if send.connect_timeouts > SPARE_CONNECTS:
+                raise
+            waiting.append(at)
+        except errors:
+            if not waiting:
+                raise
+
+
+class SilenceWatch:
+    """Decides when a connection has waited too long.
+
+    It counts only the time in which the process was reading. So a blocked or overloaded client blames no member.
+    """
+
+    def __init__(self, address: str, ping: Callable[[], object] | None) -> None:
+        """`ping` is None for a member before release 0.10.0, which answers none."""
+        self.address, self._ping = address, ping
+        self.is_blocked = False  # The member has announced an alarm.
+        self.on_response()
+
+    def on_frame(self) -> None:
+        """Note that the member is alive."""
+        self._heard_at_s, self._silent_s, self._has_pinged = monotonic(), 0.0, False
+
+    def on_response(self) -> None:
+        """Note that the member has made progress."""
+        self.on_frame()
+        self._unanswered_s = 0.0
+
+    def check(self, waited_s: float, send: Send | None) -> None:
+        """Count a wait, which `send` spends on a response.
+
+        Raises:
+            ConnectionError: the member is silent, and the caller must drop the connection.
+            SendTimeoutError: the caller must drop it too, because a late response would reach the next call.
+        """
+        waited_s = min(waited_s, WORKER_TICK_S)
+        self._silent_s += waited_s
+        self._unanswered_s = 0.0 if send is None or self.is_blocked else self._unanswered_s + waited_s
+        is_repeated = send is not None and not self.is_blocked and left_at_s(self.address) > self._heard_at_s
+        if is_repeated and self._silent_s >= REPEATED_SILENCE_S:
+            raise ConnectionError(f"the broker at {self.address} is still silent")
+        limit_s = WORKER_SILENCE_S if send is None else send.limit_s(SENDER_SILENCE_S)
+        if self._has_pinged and self._silent_s >= limit_s:
+            raise self.leave(f"it has been silent for {limit_s:g} seconds")
+        if send is not None:
+            if self._unanswered_s >= min(RESPONSE_S, 0.8 * send.timeout_s):  # A later send must not start here again.
+                raise self.leave(f"it has not responded for {self._unanswered_s:.0f} seconds")
+            send.remaining_s()
+        if self._ping is not None and not self._has_pinged and (is_repeated or self._silent_s >= limit_s / 3):
+            self._has_pinged = True
+            self._ping()
+
+    def leave(self, why: str) -> ConnectionError:
+        """Avoid the member from now on, and return the error for that."""
+        avoid(self.address, why)
+        return ConnectionError(f"left the broker at {self.address}: {why}")

@@ -1,0 +1,81 @@
+"""A task's message is Celery's own plus our options, whichever way it reaches the sender."""
+
+import asyncio
+from contextlib import ExitStack
+from datetime import timedelta
+from unittest.mock import Mock, patch
+
+import pytest
+from amqp import Channel
+from amqp.exceptions import MessageNacked
+from celery import Celery, group, signals, uuid
+from kombu.exceptions import OperationalError
+
+from sybline import PublishError
+from tests.support.celery_apps import new_app, take_headers
+from tests.support.senders import QUEUE, Scene, run_sender
+from tests.support.waiting import HANG_S
+
+both_ways = pytest.mark.parametrize(("kind", "protocol"), [("amqp", 2), ("amqp", 1), ("sybline", 2)])
+
+
+def sync(account): ...
+
+
+def test_stamp_may_have_the_name_of_an_option() -> None:
+    call = (app := new_app(task_default_queue=uuid())).task(sync, shared=False).s(1)
+    call.stamp(tenant="acme")
+    call.delay()
+    assert take_headers(app)["stamps"] == {"tenant": "acme"}
+
+
+@pytest.mark.slow
+@both_ways
+async def test_eta_keeps_its_text_and_the_publish_signals_see_it(kind: str, protocol: int) -> None:
+    eta, seen = new_app().now().replace(tzinfo=None) + timedelta(seconds=500), []
+
+    def note(headers, body, **_) -> None:
+        seen.append((headers if protocol == 2 else body)["eta"])
+
+    def program(scene: Scene) -> None:
+        scene.app.conf.update(timezone="Asia/Tokyo", task_protocol=protocol)
+        scene.task.apply_async([1], eta=eta)
+        assert scene.stored == 0
+        loop.call_soon_threadsafe(scene.amqp.api.log.advance, 501)
+        with scene.app.connection() as connection, connection.SimpleQueue(scene.app.amqp.queues[QUEUE]) as queue:
+            message = queue.get(timeout=HANG_S)
+        assert [*seen, message.headers["x-sybline-eta"]] == [eta.isoformat()] * 3
+        assert (message.headers if protocol == 2 else message.payload)["eta"] is None
+
+    loop = asyncio.get_running_loop()
+    with ExitStack() as stack:
+        for each in (signals.before_task_publish, signals.after_task_publish):
+            stack.callback(each.disconnect, each.connect(note))
+        await run_sender(program, kind)
+
+
+@pytest.mark.slow
+@both_ways
+async def test_task_that_bypasses_send_task_has_its_options_and_its_confirm(kind: str, protocol: int) -> None:
+    def program(scene: Scene) -> None:
+        (app := scene.app).conf.task_protocol, task_id = protocol, uuid()
+        name = app.task(sync, shared=False, unique=True, tenant="account").name
+        results = [Celery.send_task(app, name, ["acme"], task_id=task_id) for _ in range(2)]
+        Celery.send_task(app, name, ["later"], countdown=60)
+        with pytest.raises((MessageNacked, OperationalError, PublishError)):
+            Celery.send_task(app, name, ["third"])
+        assert (scene.stored, results[1].state, take_headers(app)["x-sybline-group"]) == (1, "PENDING", "acme")
+
+    await run_sender(program, kind, room=2)
+
+
+@pytest.mark.slow
+async def test_sent_events_wait_for_no_confirm() -> None:
+    def program(scene: Scene) -> None:
+        scene.app.conf.task_send_sent_event = True
+        with patch.object(Channel, "basic_publish_confirm", Mock(side_effect=AssertionError)):
+            scene.send(0)
+            group(list(map(scene.task.s, range(5)))).delay()
+        assert scene.stored == 6
+
+    await run_sender(program)

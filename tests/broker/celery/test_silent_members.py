@@ -1,0 +1,153 @@
+"""Senders and workers leave a member that hangs, and wait for one that has announced an alarm."""
+
+import math
+import threading
+import time
+from typing import Any
+
+import pytest
+from celery import group
+from dramatiq.errors import ConnectionClosed
+from kombu.asynchronous import Hub
+from kombu.exceptions import OperationalError
+
+from sybline.celery import batch
+from sybline.dramatiq import SyblineBroker, connections
+from sybline.jobs import failover
+from sybline.replication.pressure import Resource, ResourceAlarm
+from tests.support.celery_apps import new_app
+from tests.support.senders import KINDS, QUEUE, Scene, run_sender
+from tests.support.waiting import HANG_S
+
+slow = pytest.mark.slow
+ALARM, SILENCE_S = ResourceAlarm(1, Resource.DISK), 1.0
+
+
+@pytest.fixture
+def _short_limits(monkeypatch) -> None:
+    for name in ("SENDER_SILENCE_S", "WORKER_SILENCE_S", "RESPONSE_S"):
+        monkeypatch.setattr(failover, name, SILENCE_S)
+    monkeypatch.setattr(failover, "WORKER_TICK_S", failover.SENDER_TICK_S)
+    monkeypatch.setattr(connections, "CONNECT_S", SILENCE_S)
+    monkeypatch.setattr("sybline.client.http2.PING_S", 10 * HANG_S)
+
+
+short_limits = pytest.mark.usefixtures("_short_limits")
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize(("kind", "version"), [*((each, 10) for each in KINDS), ("amqp", 9)])
+async def test_call_succeeds_on_another_member_and_new_connections_avoid_the_silent_one(kind, version) -> None:
+    def program(scene: Scene) -> None:
+        scene.send(1)
+        first = scene.proxies[0]
+        first.hung_below, accepted = math.inf, first.accepted
+        scene.send(2)
+        if kind == "dramatiq":
+            del scene.app.connection
+            scene.send(3)
+        else:
+            with batch(scene.app):
+                scene.send(3)
+        assert (scene.stored, first.accepted) == (3 if version == 10 else 4, accepted)
+
+    await run_sender(program, kind, version=version, send_timeout=19)  # It precedes the timeout of `sybline://`.
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize(("kind", "addresses"), [("amqp", 1), ("amqp", 2), ("dramatiq", 1)])
+async def test_first_call_passes_a_member_that_never_greets_also_behind_a_proxy(kind, addresses) -> None:
+    def program(scene: Scene) -> None:
+        if kind == "amqp":
+            scene.app.conf.broker_connection_timeout = SILENCE_S
+        scene.proxies[0].hung_below = 1
+        scene.send(1)
+        assert scene.stored == 1
+
+    await run_sender(program, kind, addresses=addresses)
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_sender_waits_for_a_member_with_an_alarm_until_that_hangs_too(kind: str) -> None:
+    def program(scene: Scene) -> None:
+        def hang() -> None:
+            moved.append(scene.proxies[1].accepted)
+            scene.proxies[0].hung_below, scene.amqp.api.log.short = math.inf, None
+
+        scene.send(1)
+        scene.amqp.api.log.short, moved = ALARM, list[int]()
+        threading.Timer(1.5 * SILENCE_S, hang).start()
+        scene.send(2)
+        assert (moved, scene.stored) == ([0], 2)
+
+    await run_sender(program, kind)
+
+
+@slow
+@pytest.mark.parametrize("kind", [*KINDS, "group"])
+async def test_send_timeout_ends_the_wait_for_an_alarm(kind: str) -> None:
+    def program(scene: Scene) -> None:
+        scene.amqp.api.log.short = ALARM
+        with pytest.raises((OperationalError, ConnectionClosed), match=r"send_timeout of 0\.8 seconds"):
+            (group(scene.task.s(), scene.task.s()).delay if kind == "group" else scene.send)(1)
+        scene.amqp.api.log.short = None
+
+    await run_sender(program, kind.replace("group", "amqp"), send_timeout=0.8)
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_idle_worker_stays_with_a_healthy_member_and_leaves_a_silent_one(kind: str) -> None:
+    def run_for(steps: Any, seconds: float) -> None:
+        ends_s = time.monotonic() + seconds
+        while time.monotonic() < ends_s:
+            next(steps)
+
+    def program(scene: Scene) -> None:
+        hub = Hub()
+        if kind == "dramatiq":
+            steps = scene.app.consume(QUEUE, timeout=50)
+        else:
+            (connection := scene.app.connection_for_read().ensure_connection()).register_with_event_loop(hub)
+            hub.propagate_errors, steps = connection.connection_errors, hub.create_loop()
+        run_for(steps, 1.5 * SILENCE_S)
+        scene.proxies[0].hung_below = math.inf
+        with pytest.raises((ConnectionError, ConnectionClosed), match="silent"):
+            run_for(steps, HANG_S)
+        hub.close()
+
+    await run_sender(program, kind)
+
+
+def seconds_until_left(watch: failover.SilenceWatch, send: failover.Send | None, *, has_pongs: bool = False) -> int:
+    for second in range(1, 100):
+        try:
+            watch.check(1.0, send)
+        except ConnectionError:
+            return second
+        if has_pongs:
+            watch.on_frame()
+    return 0
+
+
+def test_limits_are_those_of_the_manual(monkeypatch) -> None:
+    monkeypatch.setattr(failover, "_left_at_s", {})
+    first, pooled, worker, cut_off = (failover.SilenceWatch(name, lambda: None) for name in "aaab")
+    assert [seconds_until_left(each, failover.Send()) for each in (first, pooled)] == [6, 1]
+    assert seconds_until_left(cut_off, failover.Send(), has_pongs=True) == 10
+    worker.check(3600.0, None)  # Its own process was stopped.
+    assert seconds_until_left(worker, None) == 14
+    assert not seconds_until_left(failover.SilenceWatch("an older member", None), None)
+
+
+@pytest.mark.parametrize("value", [0, -1, True, "soon", math.nan])
+def test_wrong_send_timeout_is_named(value: Any) -> None:
+    with pytest.raises(ValueError, match="send_timeout must be"):
+        SyblineBroker(send_timeout=value)
+    with pytest.raises(ValueError, match="send_timeout must be"):
+        new_app(broker_transport_options={"send_timeout": value}).send_task("job")
