@@ -8,6 +8,9 @@ EIGHTH, NINTH = "3cdee376", "3406f906"  # This module also runs in the trees of 
 
 BREAK = "0.9.0 broke this, and no behaviour serves both releases; docs/stability.md names it."
 RESTORED = "0.9.0 contradicted its promise that programs of 0.8.0 keep working."
+PRIVATE = "It calls a private name that is gone."
+BACKLOG = "0.8.0 gave different backlogs for equal rates, such as 50/s and 3000/m."
+LOST_RETRIES = "0.8.0 lost the retries of a unique task on a worker without `setup`."
 LEAK = "0.8.0 let a user read the failed jobs of a queue that was closed to that user."
 
 # By release: a difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
@@ -26,16 +29,41 @@ NOTES: dict[str, dict[str, str]] = {
         "runs nine hours late: 0 -> 1": BREAK,
         "signals for five stored tasks: 5 -> 20": BREAK,
         "access to the dead letters of a * queue: allowed -> denied": LEAK,
+        "* of retrie*: * -> *": LOST_RETRIES,
+        "stalled: 1 -> 0": LOST_RETRIES,
+        "hooks of *: * -> *with a delay*": "It hid a message's delay from dramatiq's hooks.",
         "drop after an expiry: True -> False": "It lost the new job, because the expired one never runs.",
         "dead letters of an expired unique task: 0 -> 1": "It lost the job that stood for the dropped calls.",
         "calls of an own tick: False -> True": "It skipped the application's code, which 0.9.0 promises to call.",
-        "backlog at a rate limit: 50 -> 3000": "It gave different results for the equal rates 50/s and 3000/m.",
+        "backlog at a rate limit: 50 -> 3000": BACKLOG,
         "resources beside a memory limit: * -> *100m*": "It dropped the default of a value that the user had not set.",
     },
 }
 
 # By release: the beginning of a test's id below tests/. * stands for any text.
 TESTS: dict[str, dict[str, str]] = {
+    EIGHTH: {
+        "broker/celery/test_setup.py::test_setting_that_loads_late": PRIVATE,
+        "broker/celery/test_setup.py::test_wrong_option_stops": PRIVATE,
+        "broker/celery/test_setup.py::test_aborted_last_attempt": PRIVATE,
+        "broker/celery/test_setup.py::test_another_broker": PRIVATE,
+        "broker/celery/test_setup.py::test_chord_has_the_first_tenant": PRIVATE,
+        "broker/celery/test_events.py::test_first_event": PRIVATE,
+        "broker/celery/test_events.py::test_s*_worker_": PRIVATE,
+        "broker/celery/test_beat.py::test_occurrence_is_caught_up_for_an_hour": BREAK,
+        "features/test_flow_control.py::test_conflicting_rate_limits": BACKLOG,
+        "features/test_group_limits.py::test_backlog_for_autoscaling": BACKLOG,
+        "broker/amqp/test_delayed_exchange.py::test_burst_for_unique*[True": "Its cancel missed waiting jobs.",
+        "broker/client/test_error_texts.py::test_exception_of_a_block*[True": (
+            "An error's text is for people. It begins as before, and 0.9.0 promises the frames after that."
+        ),
+        "integration/jobs/test_celery_workers.py::test_every_task": (
+            "It gave up a task that one worker did not know, so a rollout lost it. 0.9.0 promises 15 minutes."
+        ),
+        "integration/test_beats.py::test_entries_of_django": (
+            "It bypassed django-celery-beat, which clears the last run of a disabled row. 0.9.0 promises not to."
+        ),
+    },
     NINTH: {
         "broker/celery/test_batches.py::test_lost_confirms_repeat_only_*[False": "It expects doubled jobs.",
     },
