@@ -181,7 +181,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
         token = _publish.set(_Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None))
         try:
-            with Send(self._send_timeout_s):
+            with Send(self._send_timeout_s, continues_job=continues_running_job(message)):
                 return super().enqueue(message)  # With the delay, it would use its delay queue.
         except SendTimeoutError as error:
             raise ConnectionClosed(error) from None

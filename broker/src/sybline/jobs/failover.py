@@ -5,7 +5,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from time import monotonic
+from time import monotonic, sleep
 from typing import Final, Self, TypeVar
 
 from sybline.util.durations import to_seconds
@@ -18,6 +18,8 @@ RESPONSE_S: Final = 10.0  # A member may answer pings, and yet be unable to comm
 SENDER_TICK_S: Final = 0.25
 WORKER_TICK_S: Final = 1.0
 SPARE_CONNECTS: Final = 2  # So many connects of a send may time out without using up one of its retries.
+OUTAGE_S: Final = 300.0  # A send that continues a job reconnects for this long, because its error would fail that job.
+_RECONNECT_PAUSE_S: Final = 2.0
 _left_at_s: dict[str, float] = {}  # When this process last gave up on each of its configured addresses.
 log = logging.getLogger(__name__)
 
@@ -37,8 +39,9 @@ def read_send_timeout(value: object) -> float:
 class Send:
     """One call that sends a job, with all its attempts. Within its block, it is the `current_send`."""
 
-    def __init__(self, timeout_s: float = math.inf) -> None:
+    def __init__(self, timeout_s: float = math.inf, *, continues_job: bool = False) -> None:
         self.timeout_s = timeout_s
+        self.reconnects_until_s = monotonic() + OUTAGE_S if continues_job else -math.inf
         self.connect_timeouts = 0
         self._ends_s = monotonic() + timeout_s
 
@@ -88,6 +91,19 @@ def connect_to_any(
     `connect` gets the index of an address and the most seconds that it may take, and raises TimeoutError after those or
     its own. Such an address is tried again, because it may be that of a proxy.
     """
+    while monotonic() < send.reconnects_until_s:
+        send.connect_timeouts = 0
+        try:
+            return _try_each(send, addresses, connect, errors)
+        except (TimeoutError, *errors) as error:
+            log.warning("A job cannot continue until the broker is back: %r", error)
+            sleep(min(_RECONNECT_PAUSE_S, send.remaining_s()))
+    return _try_each(send, addresses, connect, errors)
+
+
+def _try_each(
+    send: Send, addresses: Sequence[str], connect: Callable[[int, float], T], errors: tuple[type[Exception], ...]
+) -> T:
     waiting = deque(sorted(range(len(addresses)), key=lambda at: left_at_s(addresses[at])))
     while True:
         at = waiting.popleft()

@@ -78,7 +78,8 @@ class OpenBatch:
         connection = self.producer.connection
         if self._process != os.getpid():  # A forked child is leaving the block. The tasks are its parent's.
             return
-        with new_send(connection.transport_options), self.sending():
+        continues_job = any(each.outlasts_outage(self.app) for each in self._open.values())
+        with new_send(connection.transport_options, continues_job=continues_job), self.sending():
             try:
                 self._pipeline.flush()
             except (*connection.recoverable_connection_errors, *connection.recoverable_channel_errors) as error:

@@ -13,10 +13,13 @@ from sybline.celery.links import AmqpLink, BrokerLink, link_of
 _TIMEOUT_S: Final = 10.0  # It is long enough for a leader election. `sybline://` has its own.
 
 
-def call_broker(app: Any, operation: Callable[[BrokerLink, Any], None]) -> None:
-    """Call `operation` with a link and a kombu connection, or raise one of kombu's errors."""
+def call_broker(app: Any, operation: Callable[[BrokerLink, Any], None], like: Any = None) -> None:
+    """Call `operation` with a link and a kombu connection, or raise one of kombu's errors.
+
+    `like` is a connection to use the broker of, in place of the application's.
+    """
     try:
-        pooled = app.pool.acquire(block=True, timeout=_TIMEOUT_S)
+        pooled = app.pool.acquire(block=True, timeout=_TIMEOUT_S) if like is None else like.clone()
     except Empty as error:
         raise OperationalError("all connections of broker_pool_limit are in use") from error
     with pooled as connection:

@@ -36,9 +36,9 @@ def mark(connection: Any) -> Any:
     return connection
 
 
-def new_send(transport_options: dict[str, Any]) -> Send:
+def new_send(transport_options: dict[str, Any], *, continues_job: bool = False) -> Send:
     """Return a send whose deadline counts from now."""
-    return Send(failover.read_send_timeout(transport_options.get("send_timeout")))
+    return Send(failover.read_send_timeout(transport_options.get("send_timeout")), continues_job=continues_job)
 
 
 @contextmanager

@@ -7,11 +7,13 @@ from typing import Any
 
 from celery import bootsteps
 from celery.concurrency import solo
+from celery.exceptions import NotRegistered
 from kombu.common import ignore_errors
 from kombu.message import Message
 
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
+from sybline.celery.application.given_up import fail_message
 from sybline.celery.application.job_queues import JobQueues, is_temporary
 from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.application.slots import Slots, reduces_prefetch
@@ -176,6 +178,7 @@ class JobConsumer(StoppingConsumer):
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
         def fail() -> None:
             self.set_error_text(message, error)
+            fail_message(self.app, message, NotRegistered(*exc.args))
             self._inherited.on_unknown_task(body, message, exc)
 
         error = describe_error(f"NotRegistered: {exc}")
@@ -183,10 +186,12 @@ class JobConsumer(StoppingConsumer):
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))
+        fail_message(self.app, message, exc)
         self._inherited.on_invalid_task(body, message, exc)
 
     def on_decode_error(self, message: Any, exc: Exception) -> None:
         self.set_error_text(message, describe_error(exc))
+        fail_message(self.app, message, exc)
         self._inherited.on_decode_error(_Undecodable(message), exc)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from celery import Celery, bootsteps, signals
 
 from sybline.celery import patches
-from sybline.celery.application import defaults, result_keys
+from sybline.celery.application import backends, chords, defaults
 from sybline.celery.application.calls import wrap_calls
 from sybline.celery.application.eta_events import report_etas
 from sybline.celery.application.job_queues import warn_of_unknown_queues
@@ -17,6 +17,7 @@ from sybline.celery.events import EventBatching
 from sybline.celery.exception_chains import keep_chain
 from sybline.celery.links import link_of
 from sybline.celery.mixins import with_mixin
+from sybline.celery.revocations.sending import extend_control
 
 log = logging.getLogger(__name__)
 
@@ -35,8 +36,10 @@ def set_up(app: Any) -> None:
     app.add_defaults(partial(defaults.replace_defaults, app))
     wrap_calls()
     extend_sending(app)
+    extend_control(app)
+    app.on_after_finalize.connect(chords.extend_chord_polling)
     app.steps["worker"].add(JobWorker)
-    signals.task_prerun.connect(result_keys.on_task_prerun)
+    signals.task_prerun.connect(backends.on_task_prerun)
     signals.task_failure.connect(keep_chain)
     signals.beat_init.connect(_on_beat_init)
 
@@ -71,10 +74,11 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     def create(self, worker: Any) -> None:
         # A pool such as celery-aio-pool replaces functions that Celery's consumer binds, so that is imported only now.
         from sybline.celery.application.consuming import JobConnection, JobConsumer
+        from sybline.celery.revocations.worker import Revocations
 
         patches.check("worker")
         worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
-        worker.app.steps["consumer"].add(JobConnection)
+        worker.app.steps["consumer"].update((JobConnection, Revocations))
         warn_of_unknown_queues(worker.app)
         for text in defaults.list_voided_guarantees(worker):
             log.warning("A setting overrides sybline.celery.setup: %s", text)

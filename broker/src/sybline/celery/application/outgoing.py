@@ -84,6 +84,18 @@ class OutgoingTask:
             return self.options
         return with_expiry(self.options, producer, has_backend=self.has_backend, in_chord=bool(self.call.get("chord")))
 
+    def continued_request(self, app: Any) -> Any:
+        """Return the running task's request if this is its retry, its callback, its next link or its chord's body."""
+        if not (running := app.current_worker_task) or (request := running.request).is_eager:
+            return None
+        has_successor = request.chord or request.chain or running.name == "celery.chord_unlock"
+        marks = ("retries", "parent_id", "replaced_task_nesting", *(["task_id"] if has_successor else []))
+        return request if any(map(self.call.get, marks)) else None
+
+    def outlasts_outage(self, app: Any) -> bool:
+        """Return whether the task continues a job, and its application has left the retries of a send on."""
+        return self.continued_request(app) is not None and bool(self.call.get("retry", app.conf.task_publish_retry))
+
     def nack_error(self) -> Any:
         return MessageNacked(f"the broker has rejected the task {self.name}; its queue may be full")
 

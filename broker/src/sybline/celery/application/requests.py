@@ -8,13 +8,14 @@ from typing import Any, Final
 
 from billiard.einfo import ExceptionWithTraceback
 from billiard.pool import MaybeEncodingError
-from celery import signals
+from celery import VERSION, signals
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.serialization import UnpickleableExceptionWrapper
+from celery.worker import state
 
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
-from sybline.celery.application import result_keys
+from sybline.celery.application import given_up, result_keys
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.exception_chains import chain_of
@@ -53,6 +54,13 @@ class JobRequest(Extension):
         if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():
             with self._holding_ack(f"TaskRevokedError: the {kind} task expired at {self.expires.isoformat()}"):
                 return self._inherited.revoked()
+        # The copies of a broadcast share their id, and a revocation may be meant for one worker.
+        if self._job_queue and self.id not in state.revoked and self._job_consumer.revocations.covers(self):
+            state.revoked.add(self.id)
+            try:
+                return self._inherited.revoked()
+            finally:
+                state.revoked.discard(self.id)  # A newer task may have the same id.
         return self._inherited.revoked()
 
     def _kind_kept_at_expiry(self) -> str:
@@ -85,6 +93,8 @@ class JobRequest(Extension):
         with self._holding_ack(_describe_failure(error, exc_info)):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
                 self.reject(requeue=False)
+            if isinstance(error, Reject) and self._ends_without_result(error):
+                given_up.fail_request(self, error, exc_info)
             if isinstance(error, _LOST):
                 has_failed = self._on_process_lost(exc_info, *values, **options)
             else:
@@ -93,6 +103,16 @@ class JobRequest(Extension):
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
                 self._send_ack(self._error_text if has_failed else "")
         return None
+
+    def _ends_without_result(self, error: Reject) -> bool:
+        """Return whether a `Reject` makes this task a dead letter, and Celery stores nothing."""
+        if self.acknowledged or not self._job_queue:
+            return False
+        if error.requeue:
+            return bool(self._job_consumer.link.is_last_attempt(self.message))
+        # An application's own dead-letter exchange may return the task for a retry.
+        arguments = getattr(self.task.app.amqp.queues.get(self._job_queue), "queue_arguments", None) or {}
+        return VERSION[:2] < (5, 7) and "x-dead-letter-exchange" not in arguments
 
     def _on_process_lost(self, *values: Any, **options: Any) -> bool:
         """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""

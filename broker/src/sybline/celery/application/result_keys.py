@@ -12,7 +12,7 @@ from kombu.exceptions import KombuError
 
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
 from sybline.celery.application.broker_calls import call_broker
-from sybline.celery.mixins import Extension, extend
+from sybline.celery.mixins import Extension
 
 _PROPERTY: Final = "sybline_key"  # The queue and the key. Unlike a header, a retry does not copy it.
 log = logging.getLogger(__name__)
@@ -28,10 +28,9 @@ def note_key(request: Any, queue: str) -> None:
         fields["properties"] = {**fields["properties"], _PROPERTY: (queue, str(key))}
 
 
-def on_task_prerun(task: Any, **_: Any) -> None:
-    """Extend a task's own result backend. That of the application has the mixin already."""
-    if _PROPERTY in (task.request.properties or ()):
-        extend(task.backend, KeyFreeing)
+def has_key(request: Any) -> bool:
+    """Return whether a running task has a key to free."""
+    return _PROPERTY in (request.properties or ())
 
 
 class KeyFreeing(Extension):

@@ -17,14 +17,15 @@ from celery.utils.imports import instantiate
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application import connections, outboxes
+from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, can_pipeline
-from sybline.celery.application.result_keys import KeyFreeing
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
+from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
 from sybline.jobs.producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
@@ -75,9 +76,10 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         options = options | outboxes.options_to_store(app, task)
     elif (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
+    attempts = connections.new_send(app.conf.broker_transport_options, continues_job=task.outlasts_outage(app))
     token = _outgoing.set(task)
     try:
-        with connections.as_kombu_error(), connections.new_send(app.conf.broker_transport_options):
+        with connections.as_kombu_error(), attempts:
             result = send(*values, **options)
     finally:
         _outgoing.reset(token)
@@ -97,7 +99,7 @@ def _has_quorum_queues(app: Any) -> bool:
     return "quorum" in (*types, app.conf.get("task_create_missing_queue_type"))
 
 
-class _Backend(KeyFreeing):
+class _Backend(JobBackend):
     """Ends the wait for confirms before a result is read. A task that is not stored would never get one."""
 
     def get_task_meta(self, *values: Any, **options: Any) -> Any:
@@ -128,6 +130,7 @@ class _Amqp(Extension):
                 call = task.call | {"headers": options.get("headers")}
                 own = TaskHeaders(self.app, name, call, is_relayed=is_relayed)
                 changed = options | _adapt_message(task, message, own, producer.connection)
+                changed |= date_task(self.app, task.call, task.continued_request(self.app))
                 return send(_TaskProducer(self.app, task, message.headers, producer), name, message, *values, **changed)
 
             relayed = options.pop(outboxes.RELAYED_OPTION, None)

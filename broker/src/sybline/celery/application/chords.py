@@ -1,0 +1,186 @@
+"""Keeps a chord right if one of its tasks runs twice, as late acks allow (ADR-0066).
+
+Celery still counts the parts and sends the body. This module only decides which calls reach it.
+"""
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final
+
+import celery
+from celery import states
+from celery.canvas import maybe_signature
+
+from sybline.celery.mixins import Extension, extend
+
+_REDIS: Final = "celery.backends.redis"
+_DJANGO: Final = "django_celery_results.backends.database"
+_SQLALCHEMY: Final = "celery.backends.database"
+_LEASE_S: Final = 20  # A process that dies while it counts a part delays the chord for this long.
+_WAIT_MAX_S: Final = 900.0
+_POLL_S: Final = 0.2
+_IDS_PER_QUERY: Final = 500  # SQLite and Oracle limit them.
+log = logging.getLogger(__name__)
+
+
+def _is_from(backend: Any, module: str) -> bool:
+    """Importing a backend's class would need packages that the application may lack."""
+    return any(each.__module__ == module for each in type(backend).__mro__)
+
+
+class ChordCounting(Extension):
+    """A mixin for a result backend."""
+
+    def apply_chord(self, header_result_args: Any, *values: Any, **options: Any) -> Any:
+        if _is_from(self, _DJANGO):
+            from django_celery_results.models import ChordCounter
+
+            # The task before the chord has run twice. A second counter would fail that task, and the body with it.
+            if ChordCounter.objects.filter(group_id=header_result_args[0]).exists():
+                return None
+        return self._inherited.apply_chord(header_result_args, *values, **options)
+
+    def on_chord_part_return(self, request: Any, state: str, *values: Any, **options: Any) -> Any:
+        count = partial(self._inherited.on_chord_part_return, request, state, *values, **options)
+        if request.id and request.group and _is_from(self, _REDIS):
+            return _RedisPart(self, request).count_once(count, state)
+        if request.id and request.group and _is_from(self, _DJANGO):
+            return _count_in_django(self, request.group, count)
+        return count()
+
+
+class _RedisPart:
+    """A part's mark in a hash beside Celery's keys of the chord, and its lease while it is counted."""
+
+    def __init__(self, backend: Any, request: Any) -> None:
+        self._backend, self._client, self._id = backend, backend.client, request.id
+        self._key = partial(backend.get_key_for_group, request.group)
+        self._name = f"{request.id}:{request.group_index}"
+        self._marks, self._lease = self._key(".parts"), self._key(f".lease.{self._name}")
+        self._results = self._key(".j")  # Celery deletes it once the body is sent.
+
+    def count_once(self, count: Callable[[], Any], state: str) -> Any:
+        # A worker's main process reports failures too, and must not wait for a child that it is about to kill.
+        take_lease = partial(self._client.set, self._lease, 1, nx=True, ex=_LEASE_S)
+        if not _wait_for(take_lease, _WAIT_MAX_S if state == states.SUCCESS else 0):
+            log.warning("Another run of the task %s is reporting to its chord, so this one does not", self._id)
+            return None
+        with self._keeping_lease():
+            if not self._client.hsetnx(self._marks, self._name, 0):
+                if int(self._client.hget(self._marks, self._name) or 0):
+                    return None
+                self._undo_interrupted_count()
+            outcome = count()
+            self._client.hset(self._marks, self._name, 1)
+            return outcome
+
+    @contextmanager
+    def _keeping_lease(self) -> Iterator[None]:
+        """The last part sends the body. That takes long during the very faults that make the part run again."""
+        has_ended = threading.Event()
+
+        def renew() -> None:
+            while not has_ended.wait(_LEASE_S / 4):
+                self._client.expire(self._lease, _LEASE_S)
+
+        threading.Thread(target=renew, name="sybline chord lease", daemon=True).start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            _, ttl_ms = self._client.pipeline().delete(self._lease).pttl(self._results).execute()
+            if ttl_ms != -1:  # That stands for no expiry. The -2 of a deleted key deletes the marks too.
+                self._client.pexpire(self._marks, ttl_ms)
+
+    def _undo_interrupted_count(self) -> None:
+        client = self._client
+        if celery.VERSION[:2] >= (5, 7):  # It counts a part once, but the dead process may have claimed the body.
+            _wait_for(lambda: client.get(self._key(".c")) in (None, b"done", "done"), _WAIT_MAX_S)
+            return
+        is_ordered = client.type(self._results) in (b"zset", "zset")
+        for entry in (client.zrange if is_ordered else client.lrange)(self._results, 0, -1):
+            if self._backend.decode(entry)[1] == self._id:
+                client.zrem(self._results, entry) if is_ordered else client.lrem(self._results, 1, entry)
+
+
+def _wait_for(condition: Callable[[], object], timeout_s: float) -> bool:
+    ends_s = time.monotonic() + timeout_s
+    while not condition():
+        if time.monotonic() >= ends_s:
+            return False
+        time.sleep(_POLL_S)
+    return True
+
+
+def _count_in_django(backend: Any, group_id: str, count: Callable[[], Any]) -> Any:
+    """Keep the counter at 1 until all parts have results. Repeated parts then only bring it there sooner."""
+    from django.db import router, transaction
+    from django_celery_results.models import ChordCounter
+
+    # The body is sent before the commit. If this process dies first, the part's next run still finds the counter.
+    with transaction.atomic(using=router.db_for_write(ChordCounter)):
+        counter = ChordCounter.objects.select_for_update().defer("sub_tasks").filter(group_id=group_id).first()
+        if counter is None or counter.count > 1:
+            return count()
+        with transaction.atomic(using=router.db_for_write(backend.TaskModel)):
+            found = set(_lock_states(backend, sorted(set(_list_ids(counter.group_result(app=backend.app))))))
+            if found <= {states.SUCCESS}:
+                return count()
+    # The error callbacks are the application's code, which must not run in our transaction.
+    return count() if found <= states.READY_STATES else None
+
+
+def _list_ids(group: Any) -> Iterator[str]:
+    for each in group.results:
+        yield from _list_ids(each) if hasattr(each, "results") else [each.id]
+
+
+def _lock_states(backend: Any, ids: list[str]) -> Iterator[str]:
+    """Yield the states of tasks. Without the lock, a second run could store `STARTED` before Celery reads them."""
+    for at in range(0, len(ids), _IDS_PER_QUERY):
+        batch = ids[at : at + _IDS_PER_QUERY]
+        rows = backend.TaskModel.objects.select_for_update().filter(task_id__in=batch)
+        found = dict(rows.values_list("task_id", "status"))
+        yield from (found.get(each, states.PENDING) for each in batch)
+
+
+def extend_chord_polling(sender: Any, **_: Any) -> None:
+    """Extend the task that polls a chord, once an application has its tasks."""
+    extend(sender.tasks["celery.chord_unlock"], _Polling)
+
+
+class _Polling(Extension):
+    """Each poll sends the next one as a retry. So after one has run twice, two tasks with the same id go on polling."""
+
+    app: Any
+    request: Any
+
+    def run(self, group_id: str, callback: Any, *values: Any, **options: Any) -> Any:
+        if self.request.id and _is_from(self.app.backend, _SQLALCHEMY):
+            callback = maybe_signature(dict(callback), app=self.app)
+            callback.delay = partial(_send_once, self.app.backend, f"body-of-{self.request.id}", callback.delay)
+        return self._inherited.run(group_id, callback, *values, **options)
+
+
+def _send_once(backend: Any, key: str, send: Callable[..., object], *values: Any) -> None:
+    """Send a body in a transaction that adds a row to the table of groups. Celery's cleanup deletes that row."""
+    from sqlalchemy.exc import IntegrityError, SQLAlchemyError
+
+    with backend.ResultSession() as session:
+        if session.query(backend.taskset_cls).filter_by(taskset_id=key).count():
+            return
+        session.add(backend.taskset_cls(key, None))
+        try:
+            if session.get_bind().dialect.name != "sqlite":  # It would lock the whole database.
+                session.flush()  # This waits for another poll that is sending the body.
+        except IntegrityError:
+            return
+        send(*values)
+        try:
+            session.commit()
+        except SQLAlchemyError as error:  # Celery would fail the chord, although its body runs.
+            log.warning("The body of a chord was sent, but may be sent again: %r", error)

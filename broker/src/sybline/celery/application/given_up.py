@@ -1,0 +1,50 @@
+"""Stores the failure of a task that becomes a dead letter, where Celery would leave its result pending."""
+
+import logging
+from contextlib import suppress
+from typing import Any, Final
+
+from celery import signals
+from celery.app.task import Context
+from celery.exceptions import NotRegistered
+
+from sybline.celery.envelope import MALFORMED
+
+_DEPENDENTS: Final = ("chord", "chain", "errbacks")
+log = logging.getLogger(__name__)
+
+
+def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:
+    """Report a task that has run as failed, as Celery does when its process is lost."""
+    context = Context(request.request_dict, **_read_dependents(request.message))
+    _store_failure(request.task.backend, context, error, exc_info.traceback, store_result=request.store_errors)
+    details = {"args": request.args, "kwargs": request.kwargs, "traceback": exc_info.traceback, "einfo": exc_info}
+    signals.task_failure.send(sender=request.task, task_id=request.id, exception=error, **details)
+    request.send_event("task-failed", exception=repr(error), traceback=exc_info.traceback)
+
+
+def fail_message(app: Any, message: Any, error: Exception) -> None:
+    """Store the failure of a task that cannot run, and pass it on to its chain, its chord and its error callbacks."""
+    headers, dependents = message.headers or {}, _read_dependents(message)
+    if not all(isinstance(headers.get(each), str) for each in ("id", "task")):
+        return
+    if isinstance(error, NotRegistered) and not dependents:  # Celery stores the task's own result.
+        return
+    replying = {name: message.properties.get(name) for name in ("correlation_id", "reply_to")}
+    context = Context(headers, delivery_info=message.delivery_info, **replying, **dependents)
+    backend = app.tasks.get(headers["task"], app).backend
+    _store_failure(backend, context, error, None, store_result=not headers.get("ignore_result"))
+
+
+def _read_dependents(message: Any) -> dict[str, Any]:
+    with suppress(*MALFORMED):
+        embedded = message.payload[2]
+        return {name: embedded[name] for name in _DEPENDENTS if embedded.get(name)}
+    return {}
+
+
+def _store_failure(backend: Any, context: Any, error: BaseException, frames: str | None, *, store_result: bool) -> None:
+    try:
+        backend.mark_as_failure(context.id, error, frames, request=context, store_result=store_result)
+    except Exception:  # An error of the backend or of a callback must neither stop the worker nor keep the message.
+        log.exception("The failure of the task %s could not be stored", context.id)

@@ -1,0 +1,59 @@
+"""What a revocation names, how it is stored, and which tasks it covers. No I/O.
+
+A *key* is the JSON of a task's id, or of a stamp's name and value. A record has a time and keys, one on each line.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from kombu.utils.functional import maybe_list
+from kombu.utils.json import dumps
+
+KEYS_MAX: Final = 250_000  # In a worker's memory. A full stream has fewer of Celery's ids.
+# A revocation also covers the tasks that are sent this long after it, as in Celery. Later ones may reuse the key.
+REUSE_AFTER_S: Final = 10_800
+_KEYS_PER_RECORD: Final = 1_000
+
+
+def keys_of_command(command: str, arguments: Mapping[str, Any]) -> list[str]:
+    """Return the keys that a command of remote control revokes."""
+    if command in ("revoke", "terminate"):
+        return [dumps(str(each)) for each in maybe_list(arguments.get("task_id")) or ()]
+    stamps = arguments.get("headers") if command == "revoke_by_stamped_headers" else None
+    if isinstance(stamps, list):  # From the command line.
+        stamps = dict(str(each).split("=")[:2] for each in stamps if "=" in str(each))
+    return list(_stamp_keys(stamps))
+
+
+def _stamp_keys(stamps: object) -> Iterator[str]:
+    for name, values in stamps.items() if isinstance(stamps, Mapping) else ():
+        yield from (dumps([name, each], sort_keys=True, default=str) for each in maybe_list(values) or ())
+
+
+def encode_records(keys: Sequence[str], at_s: float) -> Iterator[bytes]:
+    """Yield the records of a revocation."""
+    for first in range(0, len(keys), _KEYS_PER_RECORD):
+        yield "\n".join([str(int(at_s)), *keys[first : first + _KEYS_PER_RECORD]]).encode()
+
+
+def decode_record(record: bytes) -> tuple[list[str], int]:
+    """Return the keys and the time of a record, or raise ValueError."""
+    at_s, *keys = record.decode().split("\n")
+    return keys, int(at_s)
+
+
+class RevokedKeys(OrderedDict[str, float]):
+    """The newest keys, each with the time of its latest revocation."""
+
+    def add(self, keys: Iterable[str], at_s: float) -> None:
+        for key in keys:
+            self[key] = max(at_s, self.get(key, 0))
+            self.move_to_end(key)
+        while len(self) > KEYS_MAX:
+            self.popitem(last=False)
+
+    def covers(self, task_id: str, stamps: object, sent_s: float) -> bool:
+        """Return whether a task is revoked. `sent_s` is 0 if its sender has not noted the time."""
+        times = map(self.get, (dumps(str(task_id)), *_stamp_keys(stamps))) if self else ()
+        return any(at_s is not None and sent_s <= at_s + REUSE_AFTER_S for at_s in times)

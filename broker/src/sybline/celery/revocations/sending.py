@@ -1,0 +1,61 @@
+"""The sender's part: it stores a revocation before Celery broadcasts it, and dates the tasks that may reuse a key."""
+
+import logging
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from celery.utils.imports import instantiate
+from kombu.exceptions import KombuError
+
+from sybline.celery.application.broker_calls import call_broker
+from sybline.celery.links import link_of
+from sybline.celery.mixins import Extension, extend
+from sybline.celery.revocations.records import encode_records, keys_of_command
+from sybline.celery.revocations.stream import open_stream
+
+log = logging.getLogger(__name__)
+
+
+def extend_control(app: Any) -> None:
+    """Extend an application's `Control` class. This does not load its settings."""
+    app.control_cls = partial(_create_control, app.control_cls)
+    if "control" in vars(app):
+        extend(app.control, _Control)
+
+
+def _create_control(base: Any, app: Any) -> Any:
+    return extend(instantiate(base, app=app), _Control)
+
+
+class _Control(Extension):
+    app: Any
+
+    def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
+        if keys := keys_of_command(command, dict(arguments or {}, **options)):
+            store_revocation(self.app, keys, options.get("connection"))
+        return self._inherited.broadcast(command, arguments, *values, **options)
+
+
+def store_revocation(app: Any, keys: Sequence[str], connection: Any = None) -> bool:
+    """Return whether keys were stored. A failure is only logged, because the running workers must still hear them."""
+    if link_of(connection or app.connection_for_write()) is None:
+        return False
+    records = list(encode_records(keys, app.now().timestamp()))
+    try:
+        call_broker(app, lambda _, used: open_stream(app, used).append(records), connection)
+    except KombuError as error:
+        log.warning("The revocation of %s is not stored, so a worker that starts later may miss it: %s", keys[0], error)
+        return False
+    return True
+
+
+def date_task(app: Any, call: Mapping[str, Any], continued: Any) -> dict[str, Any]:
+    """Return the property `timestamp` for a task whose id or stamp may have been used before.
+
+    A task is as old as the request that it continues. Otherwise a countdown before it would outlast its revocation.
+    """
+    if "timestamp" in call or not (call.get("task_id") or call.get("stamped_headers")):
+        return {}
+    sent_s = int(app.now().timestamp()) if continued is None else (continued.properties or {}).get("timestamp")
+    return {"timestamp": sent_s} if isinstance(sent_s, int) and sent_s > 0 else {}

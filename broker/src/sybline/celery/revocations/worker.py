@@ -1,0 +1,121 @@
+"""The worker's part: it reads the stored revocations before its first task, and stores those of other senders."""
+
+import logging
+import random
+from collections.abc import Callable
+from typing import Any, Final
+
+from celery import bootsteps
+from celery.worker.consumer import Control
+from kombu.common import ignore_errors
+
+from sybline.celery.mixins import Extension, extend
+from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
+from sybline.celery.revocations.sending import store_revocation
+from sybline.celery.revocations.stream import RevocationStream, open_stream
+
+_STORE_AFTER_S: Final = (0.1, 1.0)  # Each worker draws a time, so that most see the record of the first.
+_SAME_COMMAND_S: Final = 60  # A record of this age stands for the command that a worker hears.
+_RETRY_S: Final = 30.0
+_ATTEMPTS: Final = 10
+log = logging.getLogger(__name__)
+
+
+class Revocations(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
+    """The revocations that one `JobConsumer` knows."""
+
+    requires = (Control,)  # A stream that is created after this step's start is noticed by its command.
+
+    def __init__(self, consumer: Any, **options: Any) -> None:
+        super().__init__(consumer, **options)
+        self._consumer, consumer.revocations = consumer, self
+        self._stored, self._heard = RevokedKeys(), RevokedKeys()  # The latter are not known to be stored.
+        self._stream: RevocationStream | None = None
+        self._timer: Any = None
+        self._failures = 0
+
+    def include_if(self, consumer: Any) -> bool:
+        return consumer.link is not None
+
+    def create(self, consumer: Any) -> None:
+        for step in consumer.steps:
+            if isinstance(step, Control):
+                extend(step.box.node, _Node).on_revocation = self._on_command
+
+    def start(self, consumer: Any) -> None:
+        self._stream = open_stream(consumer.app, consumer.connection)
+        self._follow(self._stream, catch_up=True)
+        if self._heard:
+            self._schedule(random.uniform(*_STORE_AFTER_S))
+
+    def stop(self, consumer: Any) -> None:
+        stream, timer, self._stream, self._timer = self._stream, self._timer, None, None
+        if timer is not None:
+            timer.cancel()
+        if stream is not None:
+            ignore_errors(consumer, stream.close)
+
+    def shutdown(self, consumer: Any) -> None:
+        self.stop(consumer)
+        self._store_heard()
+
+    def covers(self, request: Any) -> bool:
+        """Return whether a received task is revoked."""
+        sent_s = request.message.properties.get("timestamp")
+        task = request.id, request.request_dict.get("stamps"), sent_s if isinstance(sent_s, int) else 0
+        return self._heard.covers(*task) or self._stored.covers(*task)
+
+    def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
+        try:
+            stream.follow(self._on_record)
+            if catch_up:
+                stream.catch_up()
+        except self._consumer.connection_errors:
+            raise
+        except self._consumer.channel_errors as error:
+            if self._consumer.app.conf.worker_enable_remote_control:
+                log.warning("This worker cannot read %s, so it misses earlier revocations: %s", stream.name, error)
+
+    def _on_record(self, record: bytes) -> None:
+        try:
+            self._stored.add(*decode_record(record))
+        except ValueError:
+            log.warning("The stream of revocations has a message that is none: %r", record[:100])
+
+    def _on_command(self, keys: list[str]) -> None:
+        self._heard.add(keys, self._consumer.app.now().timestamp())
+        self._schedule(random.uniform(*_STORE_AFTER_S))
+
+    def _schedule(self, delay_s: float) -> None:
+        if self._timer is None:  # Only the loop may use its connection, and a timer may have a greenlet of its own.
+            self._timer = self._consumer.timer.call_after(delay_s, self._consumer.call_soon, (self._sync,))
+
+    def _sync(self) -> None:
+        self._timer = None
+        self._failures = 0 if self._store_heard() else self._failures + 1
+        if 0 < self._failures < _ATTEMPTS:
+            self._schedule(_RETRY_S)
+        if self._stream is not None and not self._stream.is_followed:
+            self._follow(self._stream, catch_up=False)
+
+    def _store_heard(self) -> bool:
+        """Store the revocations of a sender without `setup`, such as Flower."""
+        heard = dict(self._heard)
+        missing = [key for key, at_s in heard.items() if self._stored.get(key, 0) < at_s - _SAME_COMMAND_S]
+        if missing and not store_revocation(self._consumer.app, missing):
+            return False
+        for key, at_s in heard.items():
+            self._stored.add([key], at_s)
+            self._heard.pop(key, None)
+        return True
+
+
+class _Node(Extension):
+    """Hears every revocation, also one whose `destination` is another worker."""
+
+    on_revocation: Callable[[list[str]], None]
+
+    def handle_message(self, body: Any, *values: Any, **options: Any) -> Any:
+        if keys := keys_of_command(body.get("method"), body.get("arguments") or {}):
+            self.on_revocation(keys)
+        return self._inherited.handle_message(body, *values, **options)

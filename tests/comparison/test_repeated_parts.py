@@ -1,0 +1,37 @@
+"""A chord's body is sent once, with all its parts, on each release of Celery and with real result backends."""
+
+import os
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.comparison import environments
+from tests.comparison.harness import IS_LONG
+from tests.support.postgres_server import PostgresServer
+from tests.support.redis_server import RedisServer
+from tests.support.waiting import HANG_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+URLS = {
+    "redis": "redis://127.0.0.1:{}",
+    "django": "django-db",
+    "sqlalchemy": "db+postgresql+psycopg2://postgres@127.0.0.1:{}/postgres",
+}
+SHORT = [("redis", "celery-5.6"), ("django", ""), ("sqlalchemy", "")]
+LONG = [(backend, layer) for backend in URLS for layer in ("", *(f"celery-5.{minor}" for minor in range(3, 7)))]
+
+
+@pytest.mark.parametrize(("backend", "layer"), LONG if IS_LONG else SHORT)
+def test_part_that_runs_twice_neither_stalls_its_chord_nor_starts_the_body_early(
+    tmp_path: Path, backend: str, layer: str
+) -> None:
+    with ExitStack() as stack:
+        server = RedisServer(tmp_path) if backend == "redis" else PostgresServer()
+        stack.callback(server.stop)
+        port = str(server.start().port)
+        program = Path(__file__).with_name("programs") / "repeated_parts.py"
+        environment = {"PATH": os.defpath, "PYTHONPATH": str(environments.layer(layer)) if layer else ""}
+        command = [environments.python(), program, URLS[backend].format(port), port]
+        subprocess.run(command, env=environment, check=True, timeout=HANG_S)
