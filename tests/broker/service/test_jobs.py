@@ -6,8 +6,8 @@ import traceback
 
 import pytest
 
-from sybline.service.job_calls import describe_call
-from sybline.service.jobs import MessageContent
+from sybline.jobs.calls import describe_call
+from sybline.service.message_content import MessageContent
 from sybline.service.searching import classify_error
 from sybline.state_machine.queues.structures.error_texts import kind_of
 from sybline.util.error_texts import describe_error, split_error

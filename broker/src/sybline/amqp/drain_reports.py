@@ -6,10 +6,11 @@ The reports are values in the leader's activity table. They are sent between mem
 from collections.abc import Mapping
 from enum import IntEnum
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct, msgpack
 
+from sybline.jobs.workers import WorkerId
 from sybline.service.activity import ActivityDirectory
 
 CALLS_MAX: Final = 24  # Of each list in `AwaitedQueues`, so that those of all members fit into one note.
@@ -17,17 +18,6 @@ _DEADLINE_S: Final = 1.0  # Of each request to the leader.
 _STOPS_KEY: Final = msgpack.encode(("drain", "stops"))
 _TURNS_KEY: Final = msgpack.encode(("drain", "turns"))  # Release 0.7.0 ignores it, and pauses all workers at once.
 _AWAITED_KEY: Final = msgpack.encode(("drain", "awaited"))
-
-
-class WorkerId(NamedTuple):
-    """What the connections of one worker have in common."""
-
-    host: str
-    user: str
-
-    @classmethod
-    def of(cls, address: str, user: str) -> "WorkerId":
-        return cls(address.rpartition(":")[0], user)
 
 
 class WorkerLoad(IntEnum):

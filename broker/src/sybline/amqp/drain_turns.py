@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterable
 
-from sybline.amqp.drain_reports import WorkerId
+from sybline.jobs.workers import WorkerId
 
 
 class DrainTurns:

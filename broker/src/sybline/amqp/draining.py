@@ -16,10 +16,11 @@ import structlog
 
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
-from sybline.amqp.drain_reports import CALLS_MAX, AwaitedQueues, DrainReports, PausedWorker, WorkerId, WorkerLoad
+from sybline.amqp.drain_reports import CALLS_MAX, AwaitedQueues, DrainReports, PausedWorker, WorkerLoad
 from sybline.amqp.drain_turns import DrainTurns, awaits_turn
 from sybline.amqp.pause import ConnectionPause, request_reconnect
 from sybline.errors import SyblineError
+from sybline.jobs.workers import WorkerId
 
 log = structlog.get_logger(__name__)
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, DELIVERY_COUNT_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RETRY_HEADER
+from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.schedule_headers import SCHEDULE_HEADERS
 
 WAITED_HEADER: Final = "x-sybline-unknown-ms"  # The sum of the delays so far, which depends on no worker's clock.
@@ -37,5 +38,5 @@ def headers_of_copy(headers: Mapping[str, Any], error: str) -> dict[str, Any] | 
     if UNIQUE_KEY_HEADER in copied:
         copied[UNIQUE_RETRY_HEADER] = True
     if error:
-        copied["x-exception-message"] = error
+        copied[ERROR_HEADER] = error
     return copied

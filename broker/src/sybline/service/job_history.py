@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.delivery import job_records
 from sybline.delivery.job_records import Chunk, Place, RetryRecord, RunRecord
 from sybline.service.call import Call
-from sybline.service.jobs import MessageContent
+from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import MessageFilter
 from sybline.service.scans import CALL_S, SLICE_MESSAGES, Scanner
 from sybline.service.validation import invalid

@@ -1,41 +1,53 @@
-"""Reads what job figures need from a message. It runs for each message, so it searches before it parses."""
+"""Reads what delivery needs from a message. It runs for each message, so it searches before it parses."""
 
 import re
-from contextlib import suppress
-from datetime import datetime
+from collections.abc import Iterable
 from typing import Final
 
+from sybline.amqp_codec.fields import with_length_prefix
 from sybline.delivery.job_records import Copy, RetryRecord
+from sybline.jobs.frameworks import CELERY, list_fields
 from sybline.jobs.unknown_jobs import WAITED_HEADER
-from sybline.service.jobs import MessageContent, may_have_name
+from sybline.service.message_content import MessageContent, may_have_name
 from sybline.state_machine.commands import Enqueue, EnqueueFrame
 
-# Celery gives each task the header `retries`, which is 0 in AMQP's form or in JSON. taskiq's label is `_retries`.
-_RETRY: Final = re.compile(rb'retries(?!I\0\0\0\0|": ?0)')
-# The start of Celery's header `task`, up to the length of a short name, in AMQP's form or in protobuf.
-_TASK: Final = re.compile(rb"\x04task(?:S\0\0\0|(?<=\x0a\x04task)\x12)[\x01-\x7f]")
+
+def _any_of(names: Iterable[str]) -> bytes:
+    return b"(?:%b)" % "|".join(map(re.escape, sorted(set(names)))).encode()
+
+
+# A counter that is not 0, in AMQP's form or in JSON. One word for all frameworks is the quickest to search for.
+_RETRY: Final = re.compile(_any_of(each.lstrip("_") for each in list_fields("retries")) + rb'(?!I\0\0\0\0|": ?0)')
+# A time that is not null: in AMQP's form, in protobuf or in JSON.
+_ANY_ETA: Final = re.compile(_any_of(list_fields("eta")) + rb'(?:S\0|[lL]\0|\x12.[0-9]|": ?["0-9])', re.DOTALL)
+# Most jobs are Celery's, so their names take a shortcut. _TASK ends with the length of a short name.
+_NAME, _ETA, _EXPIRES = (with_length_prefix(each.encode(), 1) for each in (CELERY.name, CELERY.eta, CELERY.expires))
+_TASK: Final = re.compile(rb"%b(?:S\0\0\0|(?<=\x0a%b)\x12)[\x01-\x7f]" % (_NAME, _NAME))
 _TABLE: Final = b"F\0"  # The start of a nested AMQP table, which may have its own `task`.
-_ETA, _EXPIRES = b"\x03etaS", b"\x07expiresS"  # These AMQP headers of Celery, unless they are null.
+_ETA_TEXT, _EXPIRES_TEXT = _ETA + b"S", _EXPIRES + b"S"  # These AMQP headers, unless they are null.
 _JSON_START: Final = ord("{")
 _WAITED: Final = re.compile(WAITED_HEADER.encode())  # A worker that does not know a job sends it again with this.
 _DIGITS_MAX: Final = 15
 
 
 class FrameworkJobReader:
-    """The `JobReader` for the frameworks of `jobs.py`."""
+    """The `JobReader` for the frameworks of `jobs/frameworks.py`."""
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
         if (
             (found := _TASK.search(headers)) is not None
             and headers.find(_TABLE, 0, found.start()) < 0
-            and headers.find(_ETA) < 0
-            and headers.find(_EXPIRES) < 0
+            and headers.find(_ETA_TEXT) < 0
+            and headers.find(_EXPIRES_TEXT) < 0
         ):
             return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
         if not may_have_name(body, headers):
             return "", 0, 0
         content = MessageContent(body, headers, "")
-        return content.job(), to_unix_ms(content.header("eta")), to_unix_ms(content.header("expires"))
+        return content.job(), content.eta_ms(), content.expires_ms()
+
+    def may_have_eta(self, bodies: memoryview, headers: bytes) -> bool:
+        return bool(_ANY_ETA.search(headers) or (bodies and bodies[0] == _JSON_START and _ANY_ETA.search(bodies)))
 
     def may_have_retries(self, command: Enqueue) -> bool:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():
@@ -60,12 +72,3 @@ class FrameworkJobReader:
 def _read_copy(content: MessageContent) -> Copy:
     waited = content.header(WAITED_HEADER) or ""
     return content.retries(), int(waited) if waited.isdecimal() and len(waited) <= _DIGITS_MAX else 0
-
-
-def to_unix_ms(text: str | None) -> int:
-    """Return the time of a header such as `expires`, or 0 if it has none."""
-    if text and text != "null":
-        with suppress(ValueError, OverflowError):  # A header may be anything.
-            time = datetime.fromisoformat(text)
-            return int(time.timestamp() * 1000) if time.tzinfo else 0
-    return 0

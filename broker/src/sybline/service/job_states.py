@@ -1,11 +1,11 @@
 """Describes a stored message in a job's words: its state, its attempts, its time, and how to stop it."""
 
-import re
 from shlex import quote
 from typing import Final, TypeAlias
 
 from sybline.jobs.unknown_jobs import WAITED_HEADER
-from sybline.service.jobs import FRAMEWORKS, MessageContent
+from sybline.jobs.workers import find_process
+from sybline.service.message_content import MessageContent
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.scanning import ScannedMessage
@@ -20,7 +20,6 @@ POSSIBLE_STATES: Final = {
     RETRYING: (READY, BLOCKED, SCHEDULED, DELAYED),
     FAILED: (READY, BLOCKED, DELAYED, PARKED),
 }
-_DRAMATIQ_WORKER: Final = re.compile(r"dramatiq-([1-9][0-9]*)@(.+)")
 
 _Message: TypeAlias = PeekedMessage | ScannedMessage
 
@@ -53,16 +52,14 @@ def read_time_ms(message: _Message) -> int:
 
 def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple[str, str]:
     """Return the shell command that stops a running job, or "", and what its user must know."""
-    job_id = content.job_id()
-    if content.framework() is FRAMEWORKS["Celery"] and job_id[:1].isalnum() and job_id.isprintable():
-        return (
-            f"celery -A APP control terminate SIGKILL {quote(job_id)}",
-            "APP is your application. This needs remote control and the prefork pool. The task does not run again.",
-        )
+    job_id, (command, advice) = content.job_id(), content.framework().stop
+    if command and job_id[:1].isalnum() and job_id.isprintable():
+        return command.format(quote(job_id)), advice
     again = (
         "Its unacked jobs then start again elsewhere. To prevent that for this one, first delete it: "
         f"give `sybline queues purge` the flags --id {message_id} --unacked."
     )
-    if found := _DRAMATIQ_WORKER.fullmatch(worker):
-        return f"kill -KILL {found[1]}", f"Run this on {found[2]}. It stops the whole worker. {again}"
+    if found := find_process(worker):
+        pid, host = found
+        return f"kill -KILL {pid}", f"Run this on {host}. It stops the whole worker. {again}"
     return "", f"Stop the worker's process, because ending its session stops no job. {again}"

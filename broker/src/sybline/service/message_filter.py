@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, TypeAlias
 from sybline import limits
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, read_job_state
-from sybline.service.jobs import MessageContent
+from sybline.service.message_content import MessageContent
 from sybline.service.searching import LooseSearch, classify_error, name_cause
 from sybline.service.validation import invalid
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW

@@ -17,7 +17,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found
 from sybline.service.job_states import read_time_ms
-from sybline.service.jobs import MessageContent
+from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import GROUP, STATE, CountedField, MessageFilter
 from sybline.service.streams import StreamOperations
 from sybline.service.validation import invalid

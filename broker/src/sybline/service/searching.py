@@ -4,9 +4,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from sybline.jobs.calls import describe_call
 from sybline.service.header_sets import read_header_set
-from sybline.service.job_calls import describe_call
-from sybline.service.jobs import MessageContent
+from sybline.service.message_content import MessageContent
 from sybline.util.error_texts import split_error
 
 WORDS_MAX: Final = 16

@@ -15,10 +15,9 @@ from sybline.service.audit import ScanAudit
 from sybline.service.call import IDEMPOTENCY_KEY, Call
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.errors import call_error
-from sybline.service.job_reader import to_unix_ms
 from sybline.service.job_states import explain_stop, read_time_ms
-from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
+from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import MessageFilter
 from sybline.service.scans import Scan
 from sybline.service.validation import check_idempotency_key, check_known_fields, check_queue_name, invalid
@@ -186,8 +185,7 @@ class MessageAdministration:
         now_ms = wall_time(self._api_context)(self._log.now_ms())
         async for read in self._bodies.read(key, deliveries, within_s=call.remaining_s()):
             for row in read.rows:
-                content = MessageContent(row.bodies, row.headers, "")
-                expires_ms = to_unix_ms(content.header("expires")) if content.header("task") else 0
+                expires_ms = MessageContent(row.bodies, row.headers, "").expires_ms()
                 ends_ms = min(filter(None, (expires_ms, waiting[row.position].expires_at_ms)), default=0)
                 if 0 < ends_ms <= now_ms + request.delay_ms:
                     text = "message {} expires in {} s, so it would not run after this delay; nothing was changed"

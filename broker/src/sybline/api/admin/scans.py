@@ -22,8 +22,8 @@ from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, RUNNING, WAITING
-from sybline.service.jobs import MessageContent
 from sybline.service.member import MemberServices
+from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import (
     CAUSE,
     ERROR_TEXT,

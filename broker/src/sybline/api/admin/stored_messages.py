@@ -3,10 +3,10 @@
 from typing import Final
 
 from sybline import limits
+from sybline.jobs.calls import describe_call
 from sybline.service.header_sets import read_header_set
-from sybline.service.job_calls import describe_call
 from sybline.service.job_states import count_failed_attempts, read_job_state
-from sybline.service.jobs import MessageContent
+from sybline.service.message_content import MessageContent
 from sybline.state_machine.metadata.routing import RoutingMetadata
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.util.error_texts import split_error

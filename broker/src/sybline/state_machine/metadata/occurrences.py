@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from sybline import limits
+from sybline.jobs.frameworks import CELERY
 from sybline.jobs.schedule_headers import (
     CATCH_UP_HEADER,
     CLAIM_HEADER,
@@ -62,8 +63,8 @@ def read_occurrence(stored: bytes, *, with_claims: bool = False) -> Occurrence |
         return None
     try:
         find = header_reader(stored)
-        # A retry or a republished dead letter has copied its job's headers. `retries` is Celery's counter.
-        is_copy = as_text(find("retries")) not in ("", "0") or find("x-death")
+        # A retry or a republished dead letter has copied its job's headers.
+        is_copy = as_text(find(CELERY.retries)) not in ("", "0") or find("x-death")
         return None if is_copy else parse_occurrence(find, with_claims=with_claims)
     except ValueError:  # Adapters reject such headers.
         return None
@@ -105,7 +106,7 @@ def _add_claim(sent: Occurrence, find: Callable[[str], object]) -> Occurrence:
         raise ValueError(f"invalid header {OUTCOME_HEADER}: it needs a claim, and one of {', '.join(_OUTCOMES)}")
     if not _PART.fullmatch(part := as_text(find(PART_HEADER)) or "0"):
         raise ValueError(f"invalid header {PART_HEADER}: it must be a whole number of up to nine digits")
-    job = cut_to_bytes(as_text(find(JOB_HEADER) or find("task")), limits.SCHEDULE_NAME_BYTES_MAX)
+    job = cut_to_bytes(as_text(find(JOB_HEADER) or find(CELERY.name)), limits.SCHEDULE_NAME_BYTES_MAX)
     return sent._replace(scheduler=scheduler, claim_ms=claim_ms, outcome=outcome, part=int(part), job=job)
 
 

@@ -7,10 +7,11 @@ searched and not parsed: whether a parser accepts a deeply nested one depends on
 import re
 from typing import Final
 
+from sybline.jobs.frameworks import BODY, KNOWN_TO_VERSION_9
 from sybline.state_machine.metadata.header_values import header_finder, read_values
 from sybline.state_machine.metadata.unique_rules import UniqueRule, as_text
 
-_FRAMEWORKS: Final = (("task", "retries"), ("task_name", "_retries"))  # The name and the counter: Celery, taskiq.
+_FRAMEWORKS: Final = [(each.name, each.retries) for each in KNOWN_TO_VERSION_9 if not each.name.startswith(BODY)]
 _COUNTER_HINTS: Final = (b"retr", b"attempt", b"count", b"x-death")
 _COUNTER_NAME: Final = re.compile(
     r"(x-|_)?(retry|retries|retried|attempts?)([-_]?(count|attempts?))?|(x-|mt-re)delivery-count",
@@ -20,10 +21,7 @@ _POSITIVE: Final = re.compile("[1-9][0-9]*")
 _COUNTER: Final = rb'"retries": ?[1-9]'  # In a JSON string, the quotes would be escaped.
 _ANY_COUNTER: Final = re.compile(_COUNTER)
 _RETRY_BODY: Final = re.compile(
-    rb'\{"queue_name":(?>.*?\}, ?"options": ?\{).*?%b'  # dramatiq's options follow the job's arguments.
-    rb'|\{"body": (?>.*?"headers": \{"lang": ).*?%b'  # kombu's envelope, in which sybline:// sends a task.
-    rb'|\{"task": .*?%b[0-9]*, "eta": ' % ((_COUNTER,) * 3),  # Celery's protocol 1.
-    re.DOTALL,
+    b"|".join(body % _COUNTER for each in KNOWN_TO_VERSION_9 for body in each.retry_bodies), re.DOTALL
 )
 
 

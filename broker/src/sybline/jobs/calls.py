@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from sybline import limits
-from sybline.service.jobs import MessageContent
+from sybline.jobs.content import JobContent
 from sybline.util.text import cut_to_bytes
 
 _CALL_BYTES_MAX: Final = 300
@@ -25,14 +25,14 @@ class _Arguments(msgspec.Struct):
 _decoder: Final = msgspec.json.Decoder(_Arguments | tuple[list[Any], dict[str, Any], Any])  # The latter is Celery's.
 
 
-def describe_call(content: MessageContent) -> str:
+def describe_call(content: JobContent) -> str:
     """Return the call, or "" if the message is no job or its arguments cannot be read.
 
     Celery's `argsrepr` and `kwargsrepr` take precedence over the body, because programs hide secrets with them.
     """
     if not (name := re.split(r"[.:]", content.job())[-1]):
         return ""
-    args, kwargs = content.header("argsrepr"), content.header("kwargsrepr")
+    args, kwargs = (content.header(each) if each else None for each in content.framework().arguments)
     if args is None and kwargs is None:
         parts = _read_body(content.body)
     else:
