@@ -1,6 +1,7 @@
 """Sends healthy jobs to two queues and one that kills its whole worker, and starts workers until it is stopped.
 
 The arguments are the framework and the broker's URL. Workers are forked, which spares each of them the imports.
+With a third argument, a plain sender first adds jobs that wait an hour in the worker. With "plain", that is plain too.
 """
 
 import os
@@ -10,11 +11,14 @@ import time
 
 import dramatiq
 from celery import Celery
+from dramatiq.brokers.rabbitmq import RabbitmqBroker
 
 from sybline.celery import setup
 from sybline.dramatiq import SyblineBroker
 
 JOBS = ["long", 0, 1, "poison", *range(2, 15)]
+COUNTDOWNS = range(5 if sys.argv[3:] else 0)
+IS_PLAIN = "plain" in sys.argv
 
 
 def work(job):
@@ -27,6 +31,8 @@ def run_dramatiq(url, jobs):
     broker = SyblineBroker(url=url)
     actor = dramatiq.actor(work, broker=broker, queue_name="q")
     other = dramatiq.actor(work, broker=broker, queue_name="long", actor_name="other")
+    for _ in COUNTDOWNS if jobs else ():
+        RabbitmqBroker(url=url, confirm_delivery=True).enqueue(actor.message("countdown"), delay=3_600_000)
     for job in jobs:
         (other if job == "long" else actor).send(job)
     dramatiq.Worker(broker, worker_threads=8).start()
@@ -35,8 +41,14 @@ def run_dramatiq(url, jobs):
 
 def run_celery(url, jobs):
     app = Celery(broker=url, task_default_queue="q", worker_enable_remote_control=False)
-    setup(app)
+    if IS_PLAIN:
+        app.conf.task_acks_late = True
+    else:
+        setup(app)
     task = app.task(work)
+    sender = Celery(broker=url, task_default_queue="q", set_as_current=False)
+    for _ in COUNTDOWNS if jobs else ():
+        sender.send_task(task.name, ["countdown"], countdown=3_600)
     for job in jobs:
         task.apply_async([job], queue="long" if job == "long" else "q")
     app.worker_main(

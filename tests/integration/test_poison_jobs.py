@@ -15,27 +15,40 @@ from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow
 ATTEMPTS = int(os.environ.get("POISON_ATTEMPTS") or 1)  # The job defaults have 5, which takes four more workers.
-WORKERS = [("dramatiq", "amqp", "q.XQ"), ("celery", "amqp", "q-dlq"), ("celery", "sybline", "q-dlq")]
+WORKERS = [  # The last item says which processes lack our package, so that countdowns wait in the worker (N-12).
+    ("dramatiq", "amqp", "q.XQ", ["sender"]),
+    ("celery", "amqp", "q-dlq", ["plain"]),
+    ("celery", "amqp", "q-dlq", ["sender"]),
+    ("celery", "sybline", "q-dlq", []),
+]
 
 
-@pytest.mark.parametrize(("framework", "scheme", "letters"), WORKERS if ATTEMPTS > 1 else WORKERS[:2])
-async def test_poison_job_goes_alone(framework, scheme, letters):
+@pytest.mark.parametrize(("framework", "scheme", "letters", "plain"), WORKERS if ATTEMPTS > 1 else WORKERS[:3], ids=str)
+async def test_poison_job_goes_alone_and_countdowns_stop_nothing(framework, scheme, letters, plain):
     async with serving_amqp() as amqp, connect(amqp.api) as broker:
         machine, address = amqp.api.log.machine, f"127.0.0.1:{amqp.server.port}"
-        for name in ("q", "long"):
-            routing = {"dead_letter_routing_key": f"{name}.XQ"} if framework == "dramatiq" else {}
+        names = ["q", "long", *(["q.DQ"] if framework == "dramatiq" else [])]
+        for name in names:
+            routing = (
+                {"dead_letter_routing_key": f"{name.removesuffix('.DQ')}.XQ"}
+                if framework == "dramatiq"
+                else {"dead_letters": bool(plain) or None}
+            )
             await broker.create_queue(name, max_attempts=ATTEMPTS, **routing)
         url = f"{scheme}://{ADMIN}:{ADMIN_PASSWORD}@{address if scheme == 'amqp' else amqp.api.address}"
-        program = sys.executable, "-m", "tests.integration.poisoned_application", framework, url
+        program = sys.executable, "-m", "tests.integration.poisoned_application", framework, url, *plain
         supervisor = await asyncio.create_subprocess_exec(*program, cwd=ROOT)
 
         def is_done():
-            queues = map(machine.queue, ("q", "long"))
-            is_empty = all(each.counters.published and not each.ready + each.leased for each in queues)
-            return supervisor.returncode is not None or is_empty
+            queues = [machine.queue(each) for each in names]
+            left = sum(each.ready for each in queues), sum(each.leased for each in queues)
+            has_run = (
+                queues[0].counters.settled >= 15 and queues[0].counters.dead_lettered and queues[1].counters.settled
+            )
+            return supervisor.returncode is not None or (has_run and left == (0, 5 * len(plain)))
 
         try:
-            await wait_for(is_done, what="an empty queue", deadline_s=240)
+            await wait_for(is_done, what="only countdowns in the queues", deadline_s=240)
         finally:
             if supervisor.returncode is None:
                 supervisor.terminate()
@@ -63,5 +76,6 @@ async def test_consumer_with_a_suspect_stops_asking_and_gets_the_next_one_with_i
             for _ in range(50):
                 assert (await broker.queue_info("q")).leased == 1
             assert machine.applied_index < index + 10
+            assert (await broker.queue_info("q")).held_by == "suspects"
             await first.ack()
             assert (await worker.receive()).body == b"2"

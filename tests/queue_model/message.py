@@ -54,6 +54,7 @@ class Message:
     deadline_ms: int = 0
     batch_max: int = 0  # The most messages in a response with this one, or 0 for any number (N-5).
     lost_ms: int | None = None  # When it last lost its worker (N-11).
+    probation_ms: int = 10_000
     suspects_max: int | None = None  # How many suspects its worker may have. With 0, it must have nothing else.
     owed: list | None = None  # The queues that are still to get it, once another one has (D-12).
     reason: str = ""  # Why it is parked.

@@ -123,13 +123,16 @@ class Messages:
         leased = queue.held_by(consumer)[:amount] if command.repeated or self.is_first_version else []
         self._renew(leased, command.lease_ms)
         worker, is_waiting = self.worker(consumer), False
+        worker.is_unlimited = False
         passes = partial(worker.passes, queue, self.now_ms)
         while len(leased) < amount and (message := queue.next_for(consumer, self.now_ms, passes)) is not None:
             if worker.is_reserved(queue, self.now_ms):
                 break
-            if not worker.may_get(queue, message):
+            if not worker.may_get(queue, message, self.now_ms):
                 is_waiting = worker.is_drained_for(message, self.now_ms)
-                break
+                worker.is_unlimited = not is_waiting and worker.has_waited_enough(message, self.now_ms)
+                if not worker.is_unlimited:
+                    break
             amount = min(amount, message.batch_max or amount)
             if len(leased) >= amount:
                 break
@@ -141,7 +144,7 @@ class Messages:
             leased.append(message)
             if message.suspects_max == 0 and queue.isolates:
                 worker.drained_until_ms = 0
-            if not worker.may_get(queue, message):  # The last suspect that it may have ends the response.
+            if not worker.may_get(queue, message, self.now_ms):  # The last suspect that it may have ends the response.
                 break
         if is_waiting:
             worker.drained_for, worker.drained_until_ms = queue, self.now_ms + 2_000
@@ -166,6 +169,7 @@ class Messages:
         message.failures += 1
         if by_client:
             message.lost_ms = message.suspects_max = None
+            message.probation_ms = Message.probation_ms
         if 0 < queue.max_attempts <= message.failures and (by_client or queue.has_target):
             self.dead_letter(queue, message, "delivery_limit")
         else:
@@ -200,6 +204,8 @@ class Messages:
             return
         for message in held:
             message.holder, message.batch_max = b"", max(1, len(held) // 10)
+            if message.suspects_max == 0 and (ran_ms := self.now_ms - message.leased_ms) >= message.probation_ms:
+                message.probation_ms = min(2 * ran_ms, 10 * message.probation_ms)
             if message.suspects_max == 1 and not was_alone:
                 message.suspects_max = 0
             elif message.lost_ms is not None and message.suspects_max != 0:

@@ -69,6 +69,7 @@ from sybline.state_machine.commands import (
     HistoryGap,
     KeepExchange,
     LeaseMessages,
+    MarkHeld,
     MergeJobRuns,
     Nack,
     NackWithError,
@@ -362,6 +363,8 @@ class CommandLog:
         number = self._machine.applied_index % 4
         if type(command) is Ack and not number and self._machine.version >= FreeUniqueKeys.since:
             return FreeUniqueKeys(caller, queue, ranges)
+        if type(command) is Reject and not number and self._machine.version >= MarkHeld.since:
+            return MarkHeld(caller, queue, tuple((each.position, LEASE_MS * 2) for each in ranges))
         if kind is None or not number or self._machine.version < kind.since:
             return command
         return kind(*structs.astuple(command), f"Error: {number}")

@@ -326,6 +326,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.RunNow(root, "q", ()))
         log.apply(c.Reschedule(root, "q", (), 1))
         log.apply(c.FreeUniqueKeys(root, "q", ()))
+        log.apply(c.MarkHeld(root, "q", ()))
         log.apply(c.EnqueueBatch((single, single, single)))
         ids = log.fetch(root, "q")
         log.apply(c.ConsumerBatch((c.Ack(root, "q", ranges_of(ids[:1])),)))

@@ -202,7 +202,7 @@ class Fetcher:
         return b"".join([self._send(call, rows) async for rows in read])
 
     def _send(self, call: Call, rows: Rows) -> bytes:
-        self._multiplexer.jobs.on_sent(call.caller.queue_key(rows.queue), call.caller.consumer, rows)
+        self._multiplexer.on_sent(call.caller.queue_key(rows.queue), call.caller, rows)
         return self._encode(rows)
 
     async def _shrink_response_to_limit(

@@ -29,7 +29,7 @@ class QueueInfo(compat.QueueInfoAliases):
         arguments: The arguments that it was declared with.
         offsets: The offsets that a stream retains, or None for an ordinary queue.
         held_by: The flow-control option that currently throttles delivery, such as `rate_limit`, or
-            `group_paused`, or "".
+            `group_paused`, or `suspects` during the search for a poison message, or "".
     """
 
     ready: int
@@ -66,6 +66,6 @@ class QueueInfo(compat.QueueInfoAliases):
             operator_policy=queue.operator_policy,
             queue_type=queue.definition.type,
             arguments=json.loads(queue.definition.arguments or "{}"),
-            held_by=queue.flow.held_by or queue.flow.groups_held_by,
+            held_by="suspects" if queue.flow.held_by_suspects else queue.flow.held_by or queue.flow.groups_held_by,
             offsets=range(queue.stream.first_offset, queue.stream.next_offset) if queue.HasField("stream") else None,
         )

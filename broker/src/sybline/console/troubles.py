@@ -84,6 +84,8 @@ def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[Que
 
 def describe_delivery_throttle(queue: pb.Queue) -> str:
     """Return the limit that currently throttles deliveries, such as `rate-limit 100/m`, or ""."""
+    if queue.flow.held_by_suspects:
+        return format_count(queue.flow.suspects, "suspect")
     name = queue.flow.held_by or queue.flow.groups_held_by
     if name in ("", "paused"):
         return name

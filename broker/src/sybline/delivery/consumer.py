@@ -250,8 +250,8 @@ class Consumer:
         return deliveries
 
     def on_sent(self, rows: Rows) -> None:
-        """Note messages that the adapter is about to send, for the job figures."""
-        self._multiplexer.jobs.on_sent(self.key, self.holder.consumer, rows)
+        """Note messages that the adapter is about to send."""
+        self._multiplexer.on_sent(self.key, self.holder, rows, lambda _: self._resume_leasing())
 
     def update_credit_after_send(self, body_bytes: int, missing: int) -> None:
         """Update the credit after a delivery. `missing` counts leased messages that were deleted before being sent."""

@@ -3,20 +3,21 @@
 A delivery starts a run. Its ack, nack or reject ends the run, which a job history then gets a record of.
 """
 
+import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.job_recorder import JobRecorder
 from sybline.delivery.job_records import Copy, RetryRecord, RunOutcome, RunRecord
-from sybline.delivery.rows import Row, Rows
+from sybline.delivery.rows import Row, Rows, split_rows
 from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
@@ -47,6 +48,9 @@ from sybline.telemetry.job_counts import (
 from sybline.telemetry.job_metrics import OTHERS, CountedJob
 from sybline.util.text import escape_controls
 
+ETA_MARGIN_MS: Final = (
+    2_000  # A job may be running this long before its ETA, since clocks differ and commits take time.
+)
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes, or 700 with a record. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
 _Holder: TypeAlias = tuple[QueueKey, bytes]
@@ -77,6 +81,9 @@ class JobReader(Protocol):
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
         """Return a job's name, and the Unix times in ms before and after which its worker does not run it, or 0."""
+
+    def may_have_eta(self, bodies: memoryview, headers: bytes) -> bool:
+        """Return False if a quick search shows that no message of a row has an ETA."""
 
     def may_have_retries(self, command: Enqueue) -> bool:
         """Return False if a quick search shows that a publish has no retry."""
@@ -133,7 +140,7 @@ class JobCounter:
         to_wall = machine.log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
         now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
         published_ms, ready_ms = -1, 0
-        for row in rows.rows if len(rows.rows) == rows.messages else _split_rows(rows):
+        for row in rows.rows if len(rows.rows) == rows.messages else split_rows(rows.rows):
             position, delivery = row.position, row.delivery
             if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
                 continue
@@ -223,10 +230,14 @@ class JobCounter:
         """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
         runs = self.running.pop((queue, holder), {})
         self._runs -= len(runs)
-        are_spared = is_broken and runs and self._machine().spares_lost_messages(queue, holder, len(runs))
+        due_s = (
+            self._clock.monotonic_s() + ETA_MARGIN_MS / 1000 if self._machine().tracks_held_jobs(queue) else math.inf
+        )
+        started = sum([run.began_s <= due_s for run in runs.values()])
+        are_spared = is_broken and runs and self._machine().spares_lost_messages(queue, holder, started)
         for run in runs.values():
             if is_broken:
-                self._end(run, REQUEUED if are_spared else run.nacked, _WORKER_LOST)
+                self._end(run, REQUEUED if are_spared or run.began_s > due_s else run.nacked, _WORKER_LOST)
             else:
                 self._record(run, UNKNOWN, _WORKER_LEFT)
 
@@ -342,14 +353,6 @@ class JobCounter:
             jobs.names = {
                 name: each for name, each in jobs.names.items() if not each.is_idle or id(each.totals) in busy
             }
-
-
-def _split_rows(rows: Rows) -> Iterator[Row]:
-    """Yield a row for each message. Jobs have ids in their headers, so most rows have only one."""
-    for row in rows.rows:
-        for at in range(row.count):
-            bodies = row.bodies[at * row.size : (at + 1) * row.size]
-            yield structs.replace(row, position=row.position + at, count=1, bodies=bodies)
 
 
 def _list_candidates(ranges: Sequence[PositionRange], runs: dict[int, _Run]) -> Iterable[int]:

@@ -12,9 +12,10 @@ from typing import Final, TypeAlias
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.alarm_windows import AlarmWindows
-from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward_outcome
+from sybline.delivery.batcher import BATCH_BYTES_MAX, BATCH_WEIGHT_MAX, Batcher, OnOutcome, Outcome, forward_outcome
 from sybline.delivery.exchange_traffic import ExchangeTraffic
-from sybline.delivery.job_counter import JobCounter, JobReader
+from sybline.delivery.job_counter import ETA_MARGIN_MS, JobCounter, JobReader
+from sybline.delivery.rows import Rows, split_rows
 from sybline.delivery.scheduler import LeaseScheduler, ready_counts_by_destination
 from sybline.errors import SyblineError
 from sybline.replication.interface import AddProposal, ReplicatedLog
@@ -23,6 +24,7 @@ from sybline.state_machine.commands import (
     UNBATCHED_PUBLISHES,
     Ack,
     AnyCommand,
+    Caller,
     ConsumerBatch,
     ConsumerCommand,
     Enqueue,
@@ -31,6 +33,7 @@ from sybline.state_machine.commands import (
     EnqueueMigrated,
     FreeUniqueKeys,
     LeaseMessages,
+    MarkHeld,
     Nack,
     Reject,
 )
@@ -40,6 +43,7 @@ from sybline.state_machine.metadata.unique_rules import has_replacements
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.memory_room import MemoryRoom
+from sybline.util.tasks import ignore
 
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _NAMES_MESSAGES: Final = (Ack, Nack, Reject, FreeUniqueKeys)
@@ -78,6 +82,7 @@ class Multiplexer:
         self.windows = AlarmWindows(log, machine, self.room)
         self.scheduler = LeaseScheduler(machine, log.now_ms, self.request_flush, self.submit, self.windows)
         self.traffic = ExchangeTraffic()
+        self._reader = reader
         self.jobs = JobCounter(log, machine, clock, reader)
         # The queues, a run's cost, and whether any has job figures, by virtual host and destination, since the flush.
         self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int, bool]] = {}
@@ -179,6 +184,23 @@ class Multiplexer:
                 self._busy_until_s = now_s + _BUSY_PERIOD_S
             self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()
+
+    def on_sent(self, queue: QueueKey, holder: Caller, rows: Rows, on_held: OnOutcome = ignore) -> None:
+        """Count the jobs that a consumer is about to receive, and mark those that it will merely hold (N-12).
+
+        If a mark is lost, its job counts as running, and only its probation keeps it from stopping others.
+        """
+        self.jobs.on_sent(queue, holder.consumer, rows)
+        machine, reader = self._machine(), self._reader
+        if not machine.tracks_held_jobs(queue):
+            return
+        if timed := [row for row in rows.rows if reader.may_have_eta(row.bodies, row.headers)]:
+            soon_ms = machine.log_time_converter.wall_ms_at(self._log.now_ms()) + ETA_MARGIN_MS
+            etas_ms = [(row.position, reader.read_start(row.bodies, row.headers)[1]) for row in split_rows(timed)]
+            waits_ms = tuple((position, eta_ms - soon_ms) for position, eta_ms in etas_ms if eta_ms > soon_ms)
+            for at in range(0, len(waits_ms), BATCH_WEIGHT_MAX):
+                part = waits_ms[at : at + BATCH_WEIGHT_MAX]
+                self.submit(MarkHeld(holder, rows.queue, part), on_held, weight=len(part))
 
     def submit_unbatched(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a command that is never batched."""

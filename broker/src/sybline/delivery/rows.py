@@ -1,9 +1,9 @@
 """Leased messages with their bodies, in the protocol-independent form that adapters encode."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
@@ -28,6 +28,14 @@ class Row(Struct, gc=False):
     routing: RoutingMetadata
     delivery: Delivery
     published_ms: int  # In log time.
+
+
+def split_rows(rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield a row for each message. Jobs have ids in their headers, so most rows have only one."""
+    for row in rows:
+        for at in range(row.count):
+            bodies = row.bodies[at * row.size : (at + 1) * row.size]
+            yield structs.replace(row, position=row.position + at, count=1, bodies=bodies)
 
 
 class Rows:

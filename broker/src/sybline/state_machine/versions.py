@@ -144,6 +144,9 @@ MAILBOX_PATTERNS: Final = 9  # In a role, `*.NAME.pidbox` allows the queues of C
 
 # --- release 0.10.0 ---
 JOB_LIMITS: Final = 10  # The job defaults include the limits that an application sets in its code.
+HELD_JOBS: Final = 10  # A job that waits in its worker for its ETA is not running (N-12).
+PROBATION: Final = 10  # A suspect stops restricting a worker that survives it for a while (N-12).
+MEMBER_LOSSES: Final = 10  # The death of a member blames no message (N-12).
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
 NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-14).
 

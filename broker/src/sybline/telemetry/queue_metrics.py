@@ -66,8 +66,8 @@ _HELD: Final = Family(
     "sybline_queue_held",
     "gauge",
     "1 while the option in the label `by` holds messages back: `paused`, `max_unacked`, `rate_limit`, "
-    "`group_max_unacked`, `group_rate_limit` or `group_paused`. "
-    "Only queues with that option have the series. For `_other`, the number of such queues.",
+    "`group_max_unacked`, `group_rate_limit` or `group_paused`; or `suspects`, the search for a poison message. "
+    "Only queues with that option, or with suspects, have the series. For `_other`, the number of such queues.",
 )
 _PAUSED_GROUPS: Final = Family(
     "sybline_queue_paused_groups", "gauge", "Groups that are paused. Only queues with such groups have the series."
@@ -93,6 +93,11 @@ _UNIQUE_KEYS_FILL: Final = Family(
     "gauge",
     "Unique keys that are taken, divided by their limit; at 1, new keys are rejected. For `_other`, the highest of "
     "these queues. Only queues with taken keys have the series.",
+)
+_SUSPECTS: Final = Family(
+    "sybline_queue_suspects",
+    "gauge",
+    "Messages that have lost two workers or more, and may have killed them. Only queues with suspects have the series.",
 )
 _ERROR_BYTES: Final = Family(
     "sybline_queue_error_text_bytes",
@@ -290,6 +295,7 @@ def _render_budgets(rows: _Rows, others: list[QueueStats]) -> Iterator[str]:
     """Render what the queues use of the limits of unique keys and error texts, without the series that are 0."""
     families: tuple[tuple[Family, Callable[[QueueStats], float], Callable[[list[float]], float]], ...] = (
         (_UNIQUE_KEYS_FILL, lambda queue: queue.unique_keys / limits.UNIQUE_KEYS_MAX, max),
+        (_SUSPECTS, lambda queue: queue.suspects, sum),
         (_ERROR_BYTES, lambda queue: queue.error_text_bytes, sum),
         (_TRIMMED_ERRORS, lambda queue: queue.trimmed_error_texts, sum),
     )
@@ -309,7 +315,7 @@ def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
 
 
 def _throttled_samples(labels: str, queues: Iterable[QueueStats], now_ms: int) -> Iterator[tuple[str, int]]:
-    throttled = [queue for queue in queues if queue.throttle is not None]
+    throttled = [queue for queue in queues if queue.throttle is not None or queue.suspects]
     holding = [find_throttling_option(queue, now_ms) for queue in throttled]
     for name in HOLDING_OPTIONS if throttled else ():
         if any(may_hold(queue, name) for queue in throttled):

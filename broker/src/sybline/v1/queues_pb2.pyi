@@ -99,7 +99,7 @@ class JobDefaults(_message.Message):
     def __init__(self, dead_letter_queue: _Optional[bool] = ..., limits: _Optional[_Union[QueueOptions, _Mapping]] = ...) -> None: ...
 
 class FlowStatus(_message.Message):
-    __slots__ = ("held_by", "backlog", "paused_ms", "warnings", "groups_held_by", "group_exceptions", "paused_groups", "group_paused_ms")
+    __slots__ = ("held_by", "backlog", "paused_ms", "warnings", "groups_held_by", "group_exceptions", "paused_groups", "group_paused_ms", "suspects", "held_by_suspects")
     HELD_BY_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
     PAUSED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +108,8 @@ class FlowStatus(_message.Message):
     GROUP_EXCEPTIONS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     GROUP_PAUSED_MS_FIELD_NUMBER: _ClassVar[int]
+    SUSPECTS_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_SUSPECTS_FIELD_NUMBER: _ClassVar[int]
     held_by: str
     backlog: int
     paused_ms: int
@@ -116,7 +118,9 @@ class FlowStatus(_message.Message):
     group_exceptions: int
     paused_groups: int
     group_paused_ms: int
-    def __init__(self, held_by: _Optional[str] = ..., backlog: _Optional[int] = ..., paused_ms: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., groups_held_by: _Optional[str] = ..., group_exceptions: _Optional[int] = ..., paused_groups: _Optional[int] = ..., group_paused_ms: _Optional[int] = ...) -> None: ...
+    suspects: int
+    held_by_suspects: bool
+    def __init__(self, held_by: _Optional[str] = ..., backlog: _Optional[int] = ..., paused_ms: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., groups_held_by: _Optional[str] = ..., group_exceptions: _Optional[int] = ..., paused_groups: _Optional[int] = ..., group_paused_ms: _Optional[int] = ..., suspects: _Optional[int] = ..., held_by_suspects: _Optional[bool] = ...) -> None: ...
 
 class GroupException(_message.Message):
     __slots__ = ("group", "options", "paused_ms", "messages")

@@ -6,7 +6,9 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.lineage import resumed_id_prefix
-from tests.broker.state_machine.releases.script import ReplicatedScript, Script
+from sybline.state_machine.reads.flow import find_throttling_option
+from sybline.telemetry.queue_metrics import QueueMetrics
+from tests.broker.state_machine.releases.script import PROCESS, ReplicatedScript, Script
 from tests.support.replicas import consumer_named, positions_of, ranges_of
 
 TURNS = {"group_max_unacked": 10_000}
@@ -196,3 +198,172 @@ def test_resumed_consumer_still_runs_its_suspect_alone():
     assert fill(log, first, 9, login=log.root.consumer) == [suspect]
     log.do(c.ResumeConsumer(second, "q", log.root.consumer, first.consumer, ranges_of([suspect]), 15_000))
     assert fill(log, second, 9) == []
+
+
+# --- a suspect never stops healthy work (N-12) ---
+HOUR_MS = 3_600_000
+QUEUES = pytest.mark.parametrize("options", [{}, TURNS], ids=["ordered", "turns"])
+
+
+def receive(log, worker, countdowns, wait_ms=HOUR_MS):
+    """Lease all that a worker may get, and mark the countdowns among it as its member does."""
+    received = []
+    while new := fill(log, worker, 20):
+        log.do(c.MarkHeld(worker, "q", tuple((each, wait_ms) for each in new if each in countdowns)))
+        received += new
+    return received
+
+
+@QUEUES
+@pytest.mark.parametrize("number", [1, 5])
+def test_countdowns_neither_fail_nor_stop_other_jobs_however_many_workers_they_lose(options, number):
+    log = ReplicatedScript()
+    log.queue("q", attempts=1, dlq=True, **options)
+    countdowns = log.publish("q", number)
+    for _ in range(5):
+        job = log.publish("q")
+        worker = start(log)
+        assert receive(log, worker, countdowns) == countdowns + job
+        log.settle(worker, "q", job)
+        log.do(c.CloseSession(worker, is_broken=True))
+        assert log.machine.queue("q").suspects == 0
+
+
+@QUEUES
+def test_poison_job_goes_alone_although_its_workers_hold_more_countdowns_than_a_command_requeues(options, monkeypatch):
+    monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 3)
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=2, dlq=True, **options)
+    *countdowns, poison = log.publish("q", 6)
+    for _ in range(5):
+        log.publish("q")
+        worker = start(log)
+        assert poison in receive(log, worker, countdowns)
+        log.do(c.CloseSession(worker, is_broken=True))
+        log.tick(100)
+        if log.ids("q-dlq"):
+            break
+    assert log.ids("q-dlq") == [poison]
+
+
+def test_countdown_is_blamed_once_it_is_due_and_only_its_consumer_can_mark_it():
+    log = ReplicatedScript()
+    log.queue("q", attempts=1, dlq=True)
+    countdowns = log.publish("q")
+    receive(log, start(log), countdowns)
+    log.tick(16_000)
+    assert log.ids("q-dlq") == [], "the lease of a held job expires without a failed attempt"
+    receive(log, worker := start(log), countdowns, 1_000)
+    log.do(c.MarkHeld(log.root, "q", ((countdowns[0], HOUR_MS),)))
+    log.now_ms += 1_000
+    log.do(c.CloseSession(worker, is_broken=True))
+    assert log.ids("q-dlq") == countdowns
+
+
+def test_hold_ends_with_its_lease():
+    log = ReplicatedScript()
+    log.queue("q", attempts=1, dlq=True)
+    receive(log, worker := start(log), log.publish("q"))
+    log.do(c.CloseSession(worker))
+    assert lose(log, 1) == log.ids("q-dlq")
+
+
+@QUEUES
+@pytest.mark.parametrize("losses", [2, 3, 4])
+def test_worker_that_survives_suspects_for_ten_seconds_gets_later_messages(options, losses):
+    """The broker cannot know why this worker keeps its messages."""
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=9, dlq=True, **options)
+    for _ in range(losses):
+        log.publish("q", 3)
+        lose(log, 20)
+    log.now_ms += HOUR_MS
+    later, worker = log.publish("q", 2), start(log)
+    received = fill(log, worker, 20)
+    assert find_throttling_option(log.machine.queue("q"), log.now_ms) == "suspects"
+    log.now_ms += 9_900
+    assert fill(log, worker, 20) == []
+    log.now_ms += 100
+    received += fill(log, worker, 20)
+    assert set(later) < set(received)
+    assert options or received == log.ids("q"), "the order is kept"
+
+
+def test_metrics_name_suspects_as_the_cause_only_while_they_restrict_a_worker():
+    def read_series():
+        page = QueueMetrics().render([log.stats("q")], now_ms=log.now_ms, deleted={}, vhosts={0: ""})
+        return {line for line in page.splitlines() if "suspects" in line and not line.startswith("#")}
+
+    log = Script(versions.KNOWN)
+    log.queue("q", dlq=True)
+    isolate(log)
+    log.publish("q")
+    count, held = 'sybline_queue_suspects{queue="q"} 1', 'sybline_queue_held{queue="q",by="suspects"} '
+    assert read_series() == {count, held + "0"}
+    fill(log, start(log), 9)
+    assert read_series() == {count, held + "1"}
+    log.one_tick(10_000)
+    assert read_series() == {count, held + "0"}
+
+
+def test_serial_queue_waits_only_ten_seconds_for_an_idle_worker():
+    log = ReplicatedScript()
+    log.queue("q", dlq=True, max_unacked=1)
+    suspect, _, worker = isolate(log), log.publish("other"), start(log)
+    assert fill(log, worker, 1, "other")
+    log.now_ms += 10_000
+    assert fill(log, worker, 1) == [suspect]
+
+
+def test_poison_job_that_kills_after_ten_minutes_of_a_backlog_goes_alone():
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=1, dlq=True, **TURNS)
+    poison, deaths = log.publish("q"), 0
+    while not log.ids("q-dlq") and deaths < 9:
+        log.publish("q")
+        worker = start(log)
+        assert fill(log, worker, 1) == poison
+        log.now_ms += 600_000
+        fill(log, worker, 9)
+        log.do(c.CloseSession(worker, is_broken=True))
+        deaths += 1
+    assert (log.ids("q-dlq"), deaths) == (poison, 6)
+
+
+def test_upgrade_frees_a_queue_that_state_version_9_has_stopped():
+    log = ReplicatedScript(version=9)
+    log.queue("q", dlq=True)
+    jobs = log.publish("q", 6)
+    assert lose(log, 5) == lose(log, 5)
+    worker = start(log)
+    assert fill(log, worker, 9) == jobs[:1]
+    log.do(c.RaiseVersion(10))
+    assert fill(log, worker, 9) == jobs[1:]
+
+
+@pytest.mark.parametrize("messages", [1, 3])
+@pytest.mark.parametrize("protocol", ["AMQP", "gRPC"])
+@pytest.mark.parametrize("last_renewal", [c.RenewAll(PROCESS, b"", b"z", 15_000), c.RenewSubscriptions(PROCESS)])
+def test_death_of_a_member_blames_no_message(protocol, messages, last_renewal):
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=1, dlq=True)
+    jobs = log.publish("q", messages)
+    for life in range(3):
+        login = log.connect(f"c {life}") if protocol == "AMQP" else log.root
+        assert fill(log, c.Caller("root", b"holder %d" % life + PROCESS), 9, login=login.consumer) == jobs
+        log.now_ms += 4_000
+        log.do(last_renewal)
+        log.tick(11_000)
+        log.tick(4_000)
+    assert (log.ids("q"), log.machine.queue("q").suspects) == (jobs, 0)
+
+
+def test_timeout_of_a_consumer_still_counts_while_its_member_lives():
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=1, dlq=True)
+    jobs, holder = log.publish("q"), c.Caller("root", b"consumer" + PROCESS)
+    fill(log, holder, 1, login=log.root.consumer)
+    for _ in range(8):
+        log.tick(4_000)
+        log.do(c.RenewAll(PROCESS, b"", b"z", 15_000, timeouts_ms=((holder.consumer, 30_000),)))
+    assert log.ids("q-dlq") == jobs

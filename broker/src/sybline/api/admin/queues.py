@@ -38,7 +38,7 @@ from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
 from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, SeeInListing
 from sybline.state_machine.queues.uniqueness import split_duplicates
-from sybline.state_machine.reads.flow import NEW_HOLDING_OPTIONS, count_backlog, find_throttling_option
+from sybline.state_machine.reads.flow import NEW_HOLDING_OPTIONS, SUSPECTS, count_backlog, find_throttling_option
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -379,17 +379,19 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
 
 
 def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
-    if stats.throttle is None:
+    if stats.throttle is None and not stats.suspects:
         return None
     held_by, groups = find_throttling_option(stats, now_ms), stats.groups
     return pb.FlowStatus(
-        held_by="" if held_by in NEW_HOLDING_OPTIONS else held_by,
+        held_by="" if held_by in (*NEW_HOLDING_OPTIONS, SUSPECTS) else held_by,
+        held_by_suspects=held_by == SUSPECTS or None,
+        suspects=stats.suspects or None,
         groups_held_by=held_by if held_by in NEW_HOLDING_OPTIONS else None,
         group_exceptions=groups.exceptions or None,
         paused_groups=groups.paused or None,
         group_paused_ms=_age_ms(groups.paused_at_ms, now_ms) or None,
         backlog=count_backlog(stats),
-        paused_ms=_age_ms(stats.throttle.paused_at_ms, now_ms),
+        paused_ms=0 if stats.throttle is None else _age_ms(stats.throttle.paused_at_ms, now_ms),
         warnings=pause_warnings(QueueOptions.from_stored_non_limit_options(stats.options), stats.expiring),
     )
 

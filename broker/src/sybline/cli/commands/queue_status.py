@@ -21,6 +21,8 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
             ("held back by", describe_delivery_throttle(queue) + detail),
             *(("warning", each) for each in queue.flow.warnings),
         ]
+    if queue.flow.suspects:
+        rows.append(("suspects", f"{queue.flow.suspects:,} lost two workers or more, and may have killed them"))
     if overrides := queue.flow.group_exceptions:
         paused = f", {queue.flow.paused_groups:,} paused" if queue.flow.paused_groups else ""
         rows.append(("overrides", f"{format_count(overrides, 'group')}{paused}; `queues overrides` lists them"))

@@ -65,6 +65,8 @@ function describe({ limits, routing_keys: keys, dead_letter_queue: letters, coun
     .join(" · ");
 }
 
+const APART = "they are kept apart to find a poison message; another worker speeds that up";
+
 /** Return the counts of the delivery features that the queue uses, and its options. */
 function features({ counts, totals, options, effective_options: effective, definition, flow }, heldBy) {
   const ifAny = (...numbers) => {
@@ -73,7 +75,8 @@ function features({ counts, totals, options, effective_options: effective, defin
   };
   const lost = (reason) => ifAny(totals.removed[reason], totals.dead_lettered[reason]);
   return [
-    ["Held back by", heldBy, "more consumers would get no further message now"],
+    ["Held back by", heldBy, flow?.held_by_suspects ? APART : "more consumers would get no further message now"],
+    ["Suspects", ifAny(flow?.suspects), "have lost two workers or more, and may have killed them"],
     ["During the pause", flow?.warnings.join("; "), "a pause stops only deliveries"],
     ["Type", definition?.type, "decides its defaults, and which policies match"],
     ["Arguments", definition?.arguments, "as they were declared"],

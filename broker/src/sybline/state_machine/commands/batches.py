@@ -14,6 +14,7 @@ from sybline.state_machine.commands.messages import (
     EnqueueNumbered,
     FreeUniqueKeys,
     LeaseMessages,
+    MarkHeld,
     Nack,
     NackWithError,
     Reject,
@@ -54,6 +55,7 @@ ConsumerCommand: TypeAlias = (
     | NackWithError
     | RejectWithError
     | FreeUniqueKeys
+    | MarkHeld
     | CloseSession
     | AnnounceConsumers
     | AnnouncePriority

@@ -16,6 +16,7 @@ from sybline.state_machine.versions import (
     CONSUMER_TIMEOUTS,
     ERROR_TEXTS,
     FIRST,
+    HELD_JOBS,
     KEYS_FREED_BEFORE_ACKS,
     MOVED_MESSAGES,
     NUMBERED_PUBLISHES,
@@ -290,6 +291,15 @@ class FreeUniqueKeys(Command, frozen=True, tag=106):
     since = KEYS_FREED_BEFORE_ACKS
 
 
+class MarkHeld(Command, frozen=True, tag=107):
+    """Note that the caller's worker does not start these leased jobs yet, because they have an ETA (N-12)."""
+
+    caller: Caller
+    queue: str
+    waits_ms: tuple[tuple[int, int], ...]  # By message id, counted from now.
+    since = HELD_JOBS
+
+
 class ResumeConsumer(Command, frozen=True, tag=98):
     """Transfer a reconnected consumer's unacked messages to its new session, and end its old sessions (T-12).
 
@@ -334,5 +344,6 @@ MessageCommand: TypeAlias = (
     | NackWithError
     | RejectWithError
     | FreeUniqueKeys
+    | MarkHeld
     | Tick
 )

@@ -181,7 +181,9 @@ class PagedQueue(Queue):
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
-            suspects=tuple(each.add_to_checkpoint(capture) for each in self.suspects.tables) if self.suspects else (),
+            suspects=tuple(each.add_to_checkpoint(capture) for each in self.suspects.stored_tables)
+            if self.suspects
+            else (),
             error_trimming=None if self.errors is None else self.errors.trimming,
             unique=None if self.unique is None else self.unique.add_to_checkpoint(capture),
             unique_rules=() if self.unique is None else self.unique.add_rules_to_checkpoint(capture),
@@ -256,7 +258,7 @@ class PagedQueue(Queue):
         columns = [*saved.marked, *saved.errors, *saved.suspects, saved.schedules]
         if saved.suspects:
             self.suspects = Suspects(self)
-            for table, pages in zip(self.suspects.tables, saved.suspects, strict=True):
+            for table, pages in zip(self.suspects.tables, saved.suspects, strict=False):
                 table.load_pages(pages, reader)
         if saved.schedules:
             self.schedules = new_table()
@@ -337,7 +339,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.job_limits is None else (queue.job_limits,)),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
-        *(map(expand, queue.suspects.tables) if queue.suspects else ()),
+        *(map(expand, queue.suspects.stored_tables) if queue.suspects else ()),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),
     )

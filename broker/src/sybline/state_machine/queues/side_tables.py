@@ -83,7 +83,10 @@ class _Errors(SideTable[ErrorTexts]):
 
 class _Suspects(SideTable[Suspects]):
     def on_move(self, queue: Queue, table: Suspects, spans: Sequence[MessageRange], to: str) -> None:
-        """A suspect stays one until a worker acks, nacks or rejects it (N-11)."""
+        """A suspect stays one until a worker acks, nacks or rejects it (N-11). A hold ends with its lease."""
+        if table.held.messages and to != LEASED:
+            for span in spans:
+                table.forget(span.key, span.end, only=table.held)
 
     def on_remove(self, queue: Queue, table: Suspects, key: int, end: int) -> None:
         table.forget(key, end)

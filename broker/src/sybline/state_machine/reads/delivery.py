@@ -178,14 +178,21 @@ class DeliveryReads:
             yield from map(found.moves.message_id_of, range(first, span.end))
 
     def spares_lost_messages(self, queue: QueueKey, consumer: bytes, messages: int) -> bool:
-        """Return whether the loss of a consumer with this many messages would fail none of them (N-11)."""
+        """Return whether the loss of a consumer with this many running messages would fail none of them (N-11)."""
         state = self._state
         if (found := state.queues.get(queue)) is None or not workers.isolates_suspects(state, found):
             return False
         return messages > 1 or any(
-            each.link.shares_loss if each.consumer == consumer else workers.list_leases(state, (each,))
+            each.link.shares_loss
+            if each.consumer == consumer
+            else any(workers.list_running(state, workers.list_leases(state, (each,))))
             for each in workers.list_sessions(state, consumer)
         )
+
+    def tracks_held_jobs(self, queue: QueueKey) -> bool:
+        """Return whether a queue must learn which of its leased jobs wait for an ETA (N-12)."""
+        state, found = self._state, self._state.queues.get(queue)
+        return found is not None and workers.isolates_suspects(state, found) and state.version >= versions.HELD_JOBS
 
     def has_job_figures(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has job figures."""

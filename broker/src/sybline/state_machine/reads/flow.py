@@ -5,17 +5,24 @@ from typing import Final
 from sybline.state_machine.reads.statistics import QueueStats
 
 GROUP_PAUSED: Final = "group_paused"
+SUSPECTS: Final = "suspects"
 NEW_HOLDING_OPTIONS: Final = ("group_rate_limit", GROUP_PAUSED)  # Release 0.6.0 does not know these.
-HOLDING_OPTIONS: Final = ("paused", "max_unacked", "rate_limit", "group_max_unacked", *NEW_HOLDING_OPTIONS)
+HOLDING_OPTIONS: Final = ("paused", "max_unacked", "rate_limit", "group_max_unacked", *NEW_HOLDING_OPTIONS, SUSPECTS)
 
 
 def may_hold(queue: QueueStats, name: str) -> bool:
     """Return whether a queue, or possibly one of its groups, has one of the HOLDING_OPTIONS."""
+    if name == SUSPECTS:
+        return queue.suspects > 0
     return (name.startswith("group_") and queue.groups.exceptions > 0) or bool(getattr(queue.options, name, 0))
 
 
 def find_throttling_option(queue: QueueStats, now_ms: int) -> str:
-    """Return the name of the option, such as `rate_limit`, that is throttling deliveries at this log time, or ""."""
+    """Return which of the HOLDING_OPTIONS, such as `rate_limit`, is throttling deliveries at this log time, or ""."""
+    return _find_limit(queue, now_ms) or (SUSPECTS if queue.is_held_by_suspects and queue.ready > queue.blocked else "")
+
+
+def _find_limit(queue: QueueStats, now_ms: int) -> str:
     options, deliverable = queue.options, queue.ready - queue.blocked
     if options.paused:
         return "paused"

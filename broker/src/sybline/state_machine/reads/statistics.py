@@ -10,6 +10,7 @@ from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
+from sybline.state_machine.queues.leases import isolation
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.group_limits import GroupLimits
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -89,6 +90,8 @@ class QueueStats(Struct, frozen=True):
     groups: GroupStats = GroupStats()
     error_text_bytes: int = 0  # Its part of ALL_ERRORS_BYTES_MAX.
     trimmed_error_texts: int = 0  # Those that were shortened or dropped for that budget.
+    suspects: int = 0  # The messages that have lost two workers (N-11).
+    is_held_by_suspects: bool = False
 
     @property
     def key(self) -> QueueKey:
@@ -119,11 +122,11 @@ class StatisticsReads:
     def queue(self, queue: QueueKey) -> QueueStats | None:
         """Return one queue, or None if it is unknown."""
         found = self._state.queues.get(queue)
-        return None if found is None else _stats(found)
+        return None if found is None else _stats(self._state, found)
 
     def queue_stats(self) -> Iterator[QueueStats]:
         """Yield all queues in the order of their creation."""
-        return (_stats(each) for each in self._state.queues.values() if each.coverage is None)
+        return (_stats(self._state, each) for each in self._state.queues.values() if each.coverage is None)
 
     def queue_count(self) -> int:
         """Return the number of queues."""
@@ -176,7 +179,7 @@ class StatisticsReads:
         return self._state.internal_errors
 
 
-def _stats(queue: Queue) -> QueueStats:
+def _stats(state: State, queue: Queue) -> QueueStats:
     config, counters = queue.config, queue.read_only_counters
     return QueueStats(
         name=queue.name,
@@ -207,6 +210,8 @@ def _stats(queue: Queue) -> QueueStats:
         throttle=queue.throttle,
         expiring=0 if queue.marked is None else queue.marked.expiries.messages,
         groups=GroupStats() if queue.group_limits is None else _group_stats(queue.group_limits),
+        suspects=0 if queue.suspects is None else queue.suspects.limited.messages,
+        is_held_by_suspects=isolation.is_holding_back(state, queue),
         unique_keys=0 if queue.unique is None else queue.unique.count,
         error_text_bytes=0 if queue.errors is None else queue.errors.memory_bytes,
         trimmed_error_texts=queue.errors.trimming.texts if queue.errors and queue.errors.trimming else 0,

@@ -6,6 +6,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.dead_lettering import unparking, wait_lists
+from sybline.state_machine.queues.leases import isolation
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
@@ -67,6 +68,8 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
             state.waits.wake(wait_lists.ROUTES)
         if state.version < versions.RETAINED_HEADERS <= command.version:
             retention.begin_counting_headers(state)
+        if state.version < versions.HELD_JOBS <= command.version:
+            isolation.acquit_all(state)
         state.set_version(command.version)
         return Done()
 

@@ -1,10 +1,11 @@
 """Ends leases at their deadline or with their session (L-4, S-4, S-5). `requeuing` then handles their messages."""
 
+from itertools import islice
 from operator import itemgetter
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues import error_budget
-from sybline.state_machine.queues.leases import isolation, requeuing, workers
+from sybline.state_machine.queues.leases import isolation, member_losses, requeuing, workers
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -45,15 +46,13 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
     for number in sorted(state.holders.get(consumer, ())):
         queue = state.numbers[number]
         holding = queue.holdings[consumer]
-        if counted and workers.isolates_suspects(state, queue):
-            used += _release_suspects(state, queue, consumer, budget - used)
-        elif counted:
+        if counted and not workers.isolates_suspects(state, queue):
             leases = [(deadline_ms, key) for key, deadline_ms in holding.deadlines.items()]
             used += _fail_unacked(state, queue, holding, leases, budget - used, former=b"")[0]
         else:
-            for span in queue.leased_ranges(holding):
-                if used >= budget:
-                    return used
+            if counted and not member_losses.has_member_expired(state, queue, consumer):
+                used += _release_suspects(state, queue, consumer, budget - used)
+            for span in islice(queue.leased_ranges(holding), max(0, budget - used)):
                 used += 1
                 queue.end_lease(span)
                 span.holder = b""
@@ -65,18 +64,17 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
 
 
 def _release_suspects(state: State, queue: Queue, consumer: bytes, budget: int) -> int:
-    """End the leases of a lost consumer, and return the work done. Only a worker's sole message has failed (N-11)."""
+    """End a lost consumer's running leases, and return the work done. Only a worker's sole one has failed (N-11)."""
     holding = queue.holdings[consumer]
-    was_alone = holding.messages > 0 and isolation.note_lost_consumer(state, consumer)
-    used, together = 0, holding.messages
+    keys = [key for key in holding.sorted_keys() if not workers.is_held(state, queue, key)]
+    was_alone = bool(keys) and isolation.note_lost_consumer(state, consumer)
+    used, together = 0, holding.messages - (len(holding.deadlines) - len(keys))  # A held range has one message.
     batch_max = _max_redelivery_batch(state, queue, together)
-    for span in queue.leased_ranges(holding):
-        if used >= budget:
-            break
+    for span in filter(None, map(queue.leased.at, keys[: max(0, budget)])):
         used += 1
+        isolation.note_loss(state, queue, span, together, was_alone=was_alone)
         queue.end_lease(span)
         span.holder = b""
-        isolation.note_loss(state, queue, span, together, was_alone=was_alone)
         if was_alone:
             error_budget.set_error(state, queue, span.key, 1, isolation.WORKER_LOST)
             requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
@@ -141,10 +139,13 @@ def _fail_unacked(
         span = queue.leased.at(key)
         assert span is not None
         used += _limit_to_budget(state, queue, span, budget - used) if together == 1 else 1
+        is_blameless = workers.is_held(state, queue, key) or member_losses.was_not_renewed(state, queue, span)
         queue.end_lease(span)
         span.holder = former
         batch_max = _max_redelivery_batch(state, queue, together)
-        if together == 1:
+        if is_blameless:
+            requeuing.requeue(state, queue, span)
+        elif together == 1:
             requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
         else:
             requeuing.requeue(state, queue, span, batch_max=batch_max)

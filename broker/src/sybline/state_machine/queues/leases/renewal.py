@@ -8,6 +8,7 @@ from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.commands import Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authenticate
+from sybline.state_machine.queues.leases import member_losses, subscriptions
 from sybline.state_machine.queues.leases.lease_expiry import reschedule_lease_expiry
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
@@ -49,6 +50,8 @@ def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
                 keys = holding.sorted_keys()
             timeout_ms = timeouts_ms.get(session.consumer, None if has_endless_leases(state, session) else 0)
             _renew(state, queue, keys, command.lease_ms, timeout_ms)
+            if member_losses.depends_on_member(state, queue, session.consumer):
+                subscriptions.renew_process_lease(state, command.process)  # It may have no connection that does so.
             # Otherwise ticks would check each at its own time.
             reschedule_lease_expiry(state, queue, session.consumer, holding)
         return Done()

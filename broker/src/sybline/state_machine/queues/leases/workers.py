@@ -1,19 +1,30 @@
 """Groups consumers into workers: the client processes whose messages are lost together (N-11, ADR-0060)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import msgpack
 
+from sybline.jobs.workers import WorkerId, names_worker
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.queues.leases import requeuing
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
+from sybline.state_machine.queues.structures.suspects import PROBATION_MS
 from sybline.state_machine.state import State
 
 _CONSUMERS_MAX: Final = 256  # Beyond this, each consumer of a worker is judged by itself, to bound a command's work.
+
+
+class Running(NamedTuple):
+    """A leased range that its worker may have started."""
+
+    messages: int
+    age_ms: int
+    limit: int | None  # It is None unless they are suspects.
+    is_survived: bool  # Their probation is over.
 
 
 def isolates_suspects(state: State, queue: Queue) -> bool:
@@ -25,9 +36,10 @@ def isolates_suspects(state: State, queue: Queue) -> bool:
 def identify_by_login(state: State, login: bytes) -> bytes:
     """Return the worker of a client's session. A name like `celery@host` joins the connections of a host."""
     session = state.sessions.get(login)
-    if session is None or (connection := session.connection) is None or "@" not in connection.client:
+    if session is None or (connection := session.connection) is None or not names_worker(connection.client):
         return login
-    named = session.user, session.vhost, connection.address.rpartition(":")[0], connection.client
+    worker = WorkerId.of(connection.address, session.user)
+    named = worker.user, session.vhost, worker.host, connection.client
     return blake2b(msgpack.encode(named), digest_size=16).digest()
 
 
@@ -53,3 +65,25 @@ def list_leases(state: State, sessions: Iterable[Session]) -> list[tuple[Queue, 
         for queue in state.holders.get(session.consumer, {}).values()
         if (holding := queue.holdings[session.consumer]).messages and isolates_suspects(state, queue)
     ]
+
+
+def is_held(state: State, queue: Queue, key: int) -> bool:
+    """Return whether a leased message waits in its worker for its ETA."""
+    return queue.suspects is not None and queue.suspects.eta_ms(key) > state.now_ms
+
+
+def read_running(state: State, queue: Queue, key: int) -> Running:
+    """Describe the leased range at a key, which is not held."""
+    span, suspects = queue.leased.at(key), queue.suspects
+    assert span is not None
+    age_ms = state.now_ms - max(span.since_ms, suspects.eta_ms(key) if suspects else 0)
+    limit, probation_ms = (suspects.limit_of(key), suspects.probation_ms(key)) if suspects else (None, PROBATION_MS)
+    return Running(span.count, age_ms, limit, age_ms >= probation_ms and state.version >= versions.PROBATION)
+
+
+def list_running(state: State, leases: Iterable[tuple[Queue, ConsumerLeases]]) -> Iterator[Running]:
+    """Yield the ranges among leases that may be running. The order differs between members."""
+    for queue, holding in leases:
+        for key in holding.deadlines:
+            if not is_held(state, queue, key):
+                yield read_running(state, queue, key)

@@ -1,4 +1,4 @@
-"""The messages that were unacked when a consumer was lost, and so may have killed it (N-11)."""
+"""The messages that were unacked when a consumer was lost, and so may have killed it (N-11, N-12)."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -8,24 +8,32 @@ from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 
 ALONE: Final = 0  # The limit of a suspect whose worker may have no other message at all.
+PROBATION_MS: Final = 10_000  # A worker that survives a suspect for this long is no longer restricted by it.
 
 
 class Suspects:
     """By sort key. Neighbours in any list of the queue that share a range also share their row here."""
 
-    __slots__ = ("limited", "lost_once")
+    __slots__ = ("held", "limited", "lost_once")
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner`'s checkpoint page references this object's pages."""
         self.lost_once = RangeSet(owner)
-        self.limited = RangeSet(owner)  # `failures` has the number of suspects that a worker may have with this one.
+        # `failures` has the number of suspects that a worker may have with this one, `deadline_ms` a longer probation.
+        self.limited = RangeSet(owner)
+        self.held = RangeSet(owner)  # Leased jobs that cannot be suspected before their ETA, which is `deadline_ms`.
 
     @property
-    def tables(self) -> tuple[RangeSet, RangeSet]:
-        return self.lost_once, self.limited
+    def tables(self) -> tuple[RangeSet, ...]:
+        return self.lost_once, self.limited, self.held
+
+    @property
+    def stored_tables(self) -> tuple[RangeSet, ...]:
+        """The tables of a checkpoint. State version 9 has only the first two."""
+        return self.tables if self.held.messages else self.tables[:2]
 
     def __bool__(self) -> bool:
-        return bool(self.lost_once.messages or self.limited.messages)
+        return bool(self.lost_once.messages or self.limited.messages or self.held.messages)
 
     def limit_of(self, key: int) -> int | None:
         """Return the limit of a suspect, or None for another message."""
@@ -38,15 +46,31 @@ class Suspects:
         assert row is not None
         return row.since_ms
 
-    def put(self, span: MessageRange, limit: int | None, now_ms: int) -> None:
+    def probation_ms(self, key: int) -> int:
+        """Return how long a worker must survive a message to be rid of its restrictions."""
+        row = self.limited.at(key)
+        return (0 if row is None else row.deadline_ms) or PROBATION_MS
+
+    def eta_ms(self, key: int) -> int:
+        """Return the log time until which a worker merely holds a leased message, or 0."""
+        row = self.held.at(key)
+        return 0 if row is None else row.deadline_ms
+
+    def put(self, span: MessageRange, limit: int | None, now_ms: int, probation_ms: int) -> None:
         """Note a loss of messages, and their new limit unless it is their first."""
         self.forget(span.key, span.end)
-        row = MessageRange(span.key, span.count, 0, 0, limit or 0, since_ms=now_ms)
+        longer_ms = 0 if probation_ms == PROBATION_MS else probation_ms
+        row = MessageRange(span.key, span.count, 0, 0, limit or 0, deadline_ms=longer_ms, since_ms=now_ms)
         (self.lost_once if limit is None else self.limited).add(row)
 
-    def forget(self, start: int, end: int) -> None:
-        """Remove the rows in [start, end)."""
-        for table in self.tables:
+    def hold(self, span: MessageRange, eta_ms: int) -> None:
+        """Note that messages are not due yet. So they have not caused their earlier losses either."""
+        self.forget(span.key, span.end)
+        self.held.add(MessageRange(span.key, span.count, 0, 0, deadline_ms=eta_ms))
+
+    def forget(self, start: int, end: int, only: RangeSet | None = None) -> None:
+        """Remove the rows in [start, end), from all tables or from one."""
+        for table in self.tables if only is None else (only,):
             key = start
             while table.messages and key < end:
                 key, row = table.range_or_gap_at(key, end)
