@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -58,6 +59,8 @@ async def test_commands_of_the_incident_print_what_the_page_shows(amqp: Amqp, tm
             for command, shown in block.commands():
                 assert is_as_shown(printed := await incident.type(command), shown), (command, printed)
         await incident.wait_for_invoices()
+    printed = await incident.type("python -c " + shlex.quote("import sybline\n" + BLOCKS[-1].text))
+    assert printed.splitlines() == [*(f"sync('initech', {n}) LookupError: no such account" for n in range(2)), "2"]
 
 
 async def test_partial_counts_say_so_and_users_texts_stay_text(

@@ -32,8 +32,16 @@ if TYPE_CHECKING:
     from sybline.client.errors import UnavailableError as UnavailableError
     from sybline.client.exchanges import Binding as Binding
     from sybline.client.exchanges import ExchangeInfo as ExchangeInfo
+    from sybline.client.filters import HistoryFilter as HistoryFilter
+    from sybline.client.filters import JobFilter as JobFilter
     from sybline.client.frame import Skipped as Skipped
     from sybline.client.headers import Headers as Headers
+    from sybline.client.job_values import JobChange as JobChange
+    from sybline.client.job_values import JobCounts as JobCounts
+    from sybline.client.job_values import JobHistory as JobHistory
+    from sybline.client.job_values import JobInfo as JobInfo
+    from sybline.client.job_values import JobRun as JobRun
+    from sybline.client.job_values import StoredJob as StoredJob
     from sybline.client.message import Confirmation as Confirmation
     from sybline.client.message import Message as Message
     from sybline.client.publish_options import PublishKeywords as PublishKeywords
@@ -52,8 +60,10 @@ _MODULES = {
         "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
         "PermissionDeniedError PublishError RequestTimeoutError TokenExpiredError UnavailableError",
         "exchanges": "Binding ExchangeInfo",
+        "filters": "HistoryFilter JobFilter",
         "frame": "Skipped",
         "headers": "Headers",
+        "job_values": "JobChange JobCounts JobHistory JobInfo JobRun StoredJob",
         "message": "Confirmation Message",
         "publish_options": "PublishKeywords",
         "queue_info": "QueueInfo",

@@ -16,10 +16,11 @@ from sybline.client.consumer import Consumer, check_prefetch, check_priority, re
 from sybline.client.declarations import OPTION_METHODS, build_definition, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, as_members_too_old_error
 from sybline.client.exchanges import ExchangeMethods
-from sybline.client.filters import build_filter
+from sybline.client.filters import build_run_now_filter
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
+from sybline.client.jobs import JobMethods
 from sybline.client.listing import list_all
 from sybline.client.members import OpenChannel
 from sybline.client.message import Message
@@ -28,6 +29,7 @@ from sybline.client.publish_options import DEFAULT_OPTIONS, Duration, PublishKey
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
+from sybline.client.scans import Scan
 from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor, StreamStart
 from sybline.client.subscription import ConsumerOptions, Subscription
@@ -37,7 +39,7 @@ from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
 
-class BaseBroker(ExchangeMethods, compat.BrokerAliases):
+class BaseBroker(ExchangeMethods, JobMethods, compat.BrokerAliases):
     """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
 
     @compat.accepts_legacy_kwargs("patience_s")
@@ -492,16 +494,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         Raises:
             BrokerError: with the reason `INVALID_ARGUMENT`, if there is no condition. To select all, name both states.
         """
-        request, released = (
-            queues_pb2.RunMatchingRequest(name=queue, filter=build_filter(headers, states, conditions)),
-            0,
-        )
-        while True:
-            response = await self._call("Queues.RunMatching", request, timeout)
-            released += int(response.released)
-            if response.progress.complete:
-                return released
-            request.cursor = response.progress.cursor
+        scan = Scan(queues_pb2.RunMatchingRequest(name=queue, filter=build_run_now_filter(headers, states, conditions)))
+        return int((await scan.collect(partial(self._call, timeout=timeout))).released)
 
     async def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
         """Return the message counts and the options of a queue.

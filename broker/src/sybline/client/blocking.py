@@ -8,7 +8,7 @@ import atexit
 import inspect
 import warnings
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from functools import partial, wraps
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar, Unpack
@@ -18,8 +18,11 @@ from sybline.client import compat, forks
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
 from sybline.client.errors import BrokerError, ClosedError
+from sybline.client.filters import JobFilter
 from sybline.client.frame import MESSAGE_COST, Skipped
 from sybline.client.headers import NO_HEADERS, Headers
+from sybline.client.job_values import StoredJob
+from sybline.client.jobs import begin_listing
 from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publish_options import Duration, PublishKeywords, PublishOptions, read_options
@@ -327,6 +330,20 @@ class BlockingBroker(compat.BrokerAliases):
         )
         return BlockingConsumer(self._loop, consumer, self)
 
+    def jobs(
+        self,
+        /,
+        queue: str,
+        *,
+        newest_first: bool = False,
+        timeout: float | None = None,
+        **conditions: Unpack[JobFilter],
+    ) -> Iterator[StoredJob]:
+        """Iterate over the matching messages of a queue; see `Broker.jobs`."""
+        scan = begin_listing(queue, newest_first, conditions)
+        while not scan.is_over:
+            yield from self._loop.run(self._async_broker._read_jobs, scan, timeout)
+
     ping = _make_blocking(BaseBroker.ping)
     create_queue = _make_blocking(BaseBroker.create_queue)
     update_queue = _make_blocking(BaseBroker.update_queue)
@@ -338,6 +355,12 @@ class BlockingBroker(compat.BrokerAliases):
     cancel = _make_blocking(BaseBroker.cancel)
     free_key = _make_blocking(BaseBroker.free_key)
     run_now = _make_blocking(BaseBroker.run_now)
+    count_jobs = _make_blocking(BaseBroker.count_jobs)
+    count_jobs_by = _make_blocking(BaseBroker.count_jobs_by)
+    redrive_jobs = _make_blocking(BaseBroker.redrive_jobs)
+    delete_jobs = _make_blocking(BaseBroker.delete_jobs)
+    job_info = _make_blocking(BaseBroker.job_info)
+    job_history = _make_blocking(BaseBroker.job_history)
     queue_info = _make_blocking(BaseBroker.queue_info)
     create_exchange = _make_blocking(BaseBroker.create_exchange)
     delete_exchange = _make_blocking(BaseBroker.delete_exchange)

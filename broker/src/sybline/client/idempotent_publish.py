@@ -26,6 +26,11 @@ from sybline.v1 import messaging_pb2, mq_pb2
 _KEYED_PUBLISH_S_MAX: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000 - limits.CALL_DEADLINE_S_MAX
 
 
+def keyed_timeout_s(timeout_s: float) -> float:
+    """Shorten a timeout, so that no retry comes after the cluster has forgotten the call's idempotency key."""
+    return min(timeout_s, _KEYED_PUBLISH_S_MAX)
+
+
 async def publish_idempotently(
     connection: Connection,
     key: str,
@@ -53,7 +58,7 @@ async def publish_idempotently(
     call = partial(
         connection.call,
         more=((IDEMPOTENCY_KEY, idempotency_key),),
-        timeout_s=min(timeout_s, _KEYED_PUBLISH_S_MAX),
+        timeout_s=keyed_timeout_s(timeout_s),
         rejection=_as_publish_error,
     )
     try:

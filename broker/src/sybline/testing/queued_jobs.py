@@ -1,16 +1,14 @@
-"""Reads the jobs of a queue for a test, with the arguments that a worker would get."""
+"""A job as a test sees it, with the arguments that a worker would get."""
 
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import cached_property
 from typing import Any, Final
 
-from sybline.client.headers import Headers, decode_headers
-from sybline.client.listing import Calling
-from sybline.v1 import queues_pb2 as pb
+from sybline.client.headers import Headers
+from sybline.client.job_values import StoredJob
 
 STATES: Final = ("waiting", "scheduled", "running", "retrying", "failed")
-_PAGE: Final = 1_000
 
 
 @dataclass(frozen=True)
@@ -65,27 +63,6 @@ class Job:
         raise ValueError(f"{self.name} is neither a Celery task over AMQP nor a dramatiq job; read its body instead")
 
 
-async def read_jobs(call: Calling, queue: str) -> list[Job]:
-    """Return the messages of a queue that have a job's name. Results, events and control messages have none."""
-    request, jobs = pb.PeekMessagesRequest(name=queue, page_size=_PAGE), []
-    while True:
-        page = await call("Queues.PeekMessages", request)
-        for each in page.messages:
-            if each.job and (body := await _read_body(call, queue, each)) is not None:
-                due_at = datetime.fromtimestamp(each.ready_at_ms / 1000, UTC) if each.ready_at_ms else None
-                content = decode_headers(each.headers), body
-                jobs.append(Job(each.job, each.job_id, queue, each.job_state, each.group, each.error, due_at, *content))
-        if not page.next:
-            return jobs
-        request.after = page.next
-
-
-async def _read_body(call: Calling, queue: str, message: pb.StoredMessage) -> bytes | None:
-    """Return the whole body, of which a peek has only the first chunk, or None if the message has left the queue."""
-    body = message.body
-    while len(body) < message.size:
-        request = pb.PeekMessagesRequest(name=queue, id=message.id, body_offset=len(body))
-        if not (found := (await call("Queues.PeekMessages", request)).messages):
-            return None
-        body += found[0].body
-    return body
+def as_test_job(job: StoredJob) -> Job:
+    """Return what a test needs of a job."""
+    return Job(job.name, job.id, job.queue, job.state, job.group, job.error, job.due_at, job.headers, job.body)

@@ -4,19 +4,21 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cached_property
 from typing import Any, Final
 
 from sybline.addresses import format_amqp_url
 from sybline.client.access import Access
+from sybline.client.blocking import BlockingBroker
+from sybline.client.broker import connect
 from sybline.client.connection import Connection
-from sybline.client.filters import build_filter
 from sybline.client.http2 import Http2Channel
 from sybline.client.listing import list_all
 from sybline.client.loop_thread import LoopThread
 from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at
 from sybline.testing.job_names import JobNames
 from sybline.testing.member_process import FixtureMember
-from sybline.testing.queued_jobs import STATES, Job, read_jobs
+from sybline.testing.queued_jobs import STATES, Job
 from sybline.testing.real_time import RealTimeLoop
 from sybline.v1 import queues_pb2, vhosts_pb2
 
@@ -124,18 +126,12 @@ class VirtualHost:
         Args:
             name: Only those of this task or actor, by its full name.
         """
-        wanted, released = build_filter(None, ("scheduled", "delayed"), {} if name is None else {"job": name}), 0
-        for queue in self._list_queues():
-            request = queues_pb2.RunMatchingRequest(name=queue, filter=wanted)
-            while True:
-                response = self._loop.run(self._call, "Queues.RunMatching", request)
-                released += response.released
-                if response.progress.complete:
-                    break
-                request.cursor = response.progress.cursor
-        if name is not None and not released:
-            self._names.check(name, is_strict=False)
-        return released
+        wanted: dict[str, Any] = {"states": ("scheduled", "delayed")} if name is None else {"job": name}
+        return sum(self._broker.run_now(queue, **wanted) for queue in self._list_queues())
+
+    @cached_property
+    def _broker(self) -> BlockingBroker:
+        return self._stack.enter_context(connect(self.url, timeout=_TIMEOUT_S).blocking())
 
     def _list_queues(self) -> list[str]:
         request, found = queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse()

@@ -7,21 +7,13 @@ from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
+from sybline.client.filters import STATES
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 # The API has other names for two states than the manual.
-_STATES: Final = {
-    "ready": pb.MESSAGE_STATE_READY,
-    "unacked": pb.MESSAGE_STATE_LEASED,
-    "delayed": pb.MESSAGE_STATE_DELAYED,
-    "scheduled": pb.MESSAGE_STATE_SCHEDULED,
-    "blocked": pb.MESSAGE_STATE_BLOCKED,
-    "parked": pb.MESSAGE_STATE_WAITING,
-    "retained": pb.MESSAGE_STATE_RETAINED,
-}
-STATE_LABELS: Final = {number: label for label, number in _STATES.items()}
+STATE_LABELS: Final = {number: label for label, number in STATES.items()}
 _TEXTS: Final = {
     "job": ("NAME", "the job has this name, such as a Celery task's"),
     "job_id": ("ID", "the job has this id"),
@@ -65,7 +57,7 @@ def add_filter_flags(parser: Any) -> None:
         "--state",
         action="append",
         default=[],
-        **choice_kwargs(tuple(_STATES)),
+        **choice_kwargs(tuple(STATES)),
         help="the message is in this state; repeat it for any of several",
     )
 
@@ -102,7 +94,7 @@ def read_filter(arguments: argparse.Namespace) -> pb.MessageFilter:
     """Return the filter that the flags describe."""
     texts = {name: getattr(arguments, name) for name in _TEXTS}
     texts |= {f"{name}_ms": getattr(arguments, name) for name in _TIMES}
-    return pb.MessageFilter(headers=dict(arguments.header), states=[_STATES[each] for each in arguments.state], **texts)
+    return pb.MessageFilter(headers=dict(arguments.header), states=[STATES[each] for each in arguments.state], **texts)
 
 
 def check_ids_stand_alone(arguments: argparse.Namespace) -> None:

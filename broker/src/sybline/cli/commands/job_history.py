@@ -7,13 +7,13 @@ from typing import Any, Final
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.commands.filter_flags import parse_time_ms
 from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
-from sybline.cli.commands.scans import scan
+from sybline.cli.commands.scans import run_scan
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
+from sybline.client.scans import PAGE_SIZE, Scan
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
-_PAGE_SIZE: Final = 500
 _TEXTS: Final = {
     "job": ("NAME", "the job has this name, with or without its module"),
     "job_id": ("ID", "the job has this id"),
@@ -43,8 +43,11 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
     """Show the newest runs that match."""
     texts = {name: getattr(arguments, name) for name in _TEXTS}
     wanted = pb.MessageFilter(since_ms=arguments.since, until_ms=arguments.until, **texts)
-    request = pb.FindJobRunsRequest(name=arguments.name, filter=wanted, outcomes=arguments.outcome, loose=True)
-    found = await find_runs(client, arguments, request, arguments.count)
+    request = pb.FindJobRunsRequest(
+        name=arguments.name, filter=wanted, outcomes=arguments.outcome, loose=True, page_size=PAGE_SIZE
+    )
+    scan = Scan(request, arguments.count)
+    found = await run_scan(client, arguments, scan, lambda: f"{scan.done:,} found")
     if not found.enabled:
         if source := (await get_queue(client, arguments.name)).dead_letters_of:
             command = f"sybline queues history {format_queue_arguments(arguments, source)}"
@@ -52,24 +55,6 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name)} --job-history 7d"
         raise CommandFailed(f"queue {arguments.name} has no job history; turn it on with `{command}`")
     return CommandResult(found, format_runs(found))
-
-
-async def find_runs(
-    client: MemberClient, arguments: Namespace, request: pb.FindJobRunsRequest, count: int
-) -> pb.FindJobRunsResponse:
-    """Search until `count` runs are found or the history ends, and return the responses as one."""
-    found, request.page_size = pb.FindJobRunsResponse(), min(count, _PAGE_SIZE)
-
-    def take(response: pb.FindJobRunsResponse) -> bool:
-        found.runs.extend(response.runs)
-        found.gaps.extend([each for each in response.gaps if each not in found.gaps])
-        found.enabled, found.since_ms = response.enabled, response.since_ms
-        request.page_size = min(count - len(found.runs), _PAGE_SIZE)
-        return len(found.runs) == count
-
-    progress = await scan(client, arguments, "FindJobRuns", request, take, lambda: f"{len(found.runs):,} found")
-    found.progress.CopyFrom(progress)
-    return found
 
 
 def format_runs(found: pb.FindJobRunsResponse, if_none: str = "no run matches") -> str:

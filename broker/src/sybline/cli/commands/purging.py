@@ -7,10 +7,11 @@ from sybline import limits
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.queue_messages import get_queue
-from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, scan
+from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, run_scan
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult
 from sybline.cli.signals import run_shielded
+from sybline.client.scans import Scan
 from sybline.queue_options import count_messages
 from sybline.queue_options.advice import JOB_MAY_RUN
 from sybline.util.text import format_count
@@ -96,20 +97,10 @@ async def _purge_in_steps(
     client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
 ) -> pb.PurgeMatchingResponse:
     """Return the sum of the responses, or raise MemberTooOld if nothing was deleted for that reason."""
-    done, has_count = pb.PurgeMatchingResponse(), request.HasField("count")
-
-    def take(response: pb.PurgeMatchingResponse) -> bool:
-        done.purged += response.purged
-        done.kept += response.kept
-        done.kept_encoded += response.kept_encoded
-        if has_count:
-            request.count -= response.purged
-        return has_count and not request.count
-
-    if has_count and not request.count:
-        return done
+    scan = Scan(request, request.count if request.HasField("count") else None)
+    done: pb.PurgeMatchingResponse = scan.total
     try:
-        await scan(client, arguments, "PurgeMatching", request, take, lambda: _describe_purged(client, done.purged))
+        await run_scan(client, arguments, scan, lambda: _describe_purged(client, done.purged))
     except CallFailed as error:
         # Release 0.7.0 has no reason of its own for the fields that it lacks.
         if done.purged or not any(each in str(error) for each in ("does not know field", "has no condition")):
@@ -191,7 +182,7 @@ async def _purge_by_search(
     search = pb.FindMessagesRequest(
         name=request.name, filter=wanted, cursor=request.cursor, page_size=size, body_bytes_max=1
     )
-    await scan(client, arguments, "FindMessages", search, take, lambda: f"{len(ids):,} found")
+    await run_scan(client, arguments, Scan(search), lambda: f"{len(ids):,} found", take)
     with report_progress(arguments, lambda: _describe_purged(client, done.purged), is_change=True) as show:
         for start in range(0, len(ids), size):
             client.extend_deadline(arguments.timeout)

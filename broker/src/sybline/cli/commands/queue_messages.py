@@ -6,17 +6,17 @@ With a filter, they use only the methods that scan. An older member does not hav
 import sys
 import time
 from argparse import Namespace
-from collections import Counter
 from shlex import quote
 from typing import Final
 
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
-from sybline.cli.commands.scans import Counted, Counts, count_matches, note_others, read_limit, report_progress, scan
+from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, run_scan
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
+from sybline.client.scans import Counts, Scan
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
@@ -77,15 +77,8 @@ async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFi
         start=arguments.start,
         newest_first=arguments.newest_first,
     )
-    found = pb.FindMessagesResponse()
-
-    def take(response: pb.FindMessagesResponse) -> bool:
-        found.messages.extend(response.messages)
-        request.page_size -= len(response.messages)
-        return not request.page_size
-
-    progress = await scan(client, arguments, "FindMessages", request, take, lambda: f"{len(found.messages):,} found")
-    found.progress.CopyFrom(progress)
+    scan = Scan(request, arguments.count)
+    found: pb.FindMessagesResponse = await run_scan(client, arguments, scan, lambda: f"{scan.done:,} found")
     return found
 
 
@@ -176,30 +169,22 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not list_conditions(wanted):
         return await _redrive_oldest(client, arguments, queue)
     most, cursor = read_limit(arguments)
-    request = pb.RedriveMatchingRequest(name=queue.name, filter=wanted, cursor=cursor, count=most, target=arguments.to)
-    done = Counter(moved=0, kept=0)
-
-    def take(response: pb.RedriveMatchingResponse) -> bool:
-        done.update(moved=response.moved, kept=response.kept)
-        if most:
-            request.count -= response.moved
-        return request.HasField("count") and not request.count
+    scan = Scan(pb.RedriveMatchingRequest(name=queue.name, filter=wanted, cursor=cursor, target=arguments.to), most)
 
     def describe() -> str:
-        return f"{format_count(done['moved'], 'message')} moved out of {queue.name}"
+        return f"{format_count(scan.done, 'message')} moved out of {queue.name}"
 
-    if most != 0:  # Otherwise nobody was asked.
-        try:
-            await scan(client, arguments, "RedriveMatching", request, take, describe)
-        except MemberTooOld:
-            if list_conditions(wanted) != {"reason"} or done["moved"]:
-                raise
-            print_diagnostics(["this member is before 0.7.0, and may not search all of a long queue"], kind="note: ")
-            return await _redrive_oldest(client, arguments, queue, wanted.reason)
+    try:
+        kept = (await run_scan(client, arguments, scan, describe)).kept
+    except MemberTooOld:
+        if list_conditions(wanted) != {"reason"} or scan.done:
+            raise
+        print_diagnostics(["this member is before 0.7.0, and may not search all of a long queue"], kind="note: ")
+        return await _redrive_oldest(client, arguments, queue, wanted.reason)
     if arguments.counted and most and (left := await _count_redrivable(client, arguments, queue)):
-        note_others(left.messages - done["kept"])
-    kept = f"\n{format_count(done['kept'], 'matching message')} kept: the target is full or missing"
-    return CommandResult(dict(done), describe() + (kept if done["kept"] else ""), status=int(done["kept"] > 0))
+        note_others(left.messages - kept)
+    why = f"\n{format_count(kept, 'matching message')} kept: the target is full or missing" if kept else ""
+    return CommandResult({"moved": scan.done, "kept": kept}, describe() + why, status=int(kept > 0))
 
 
 async def _redrive_oldest(

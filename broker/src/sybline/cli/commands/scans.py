@@ -1,16 +1,16 @@
-"""Runs a scan of a queue call by call, for the commands that take a filter."""
+"""Adds progress, deadlines and Ctrl-C to a scan, for the commands that take a filter."""
 
 import contextlib
 import sys
 import time
 from argparse import Namespace
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from sybline.cli.arguments import print_diagnostics
 from sybline.cli.member_client import MemberClient
 from sybline.cli.signals import run_shielded
+from sybline.client.scans import Counts, Scan
 from sybline.v1 import queues_pb2 as pb
 
 _PROGRESS_AFTER_S: Final = 1.0
@@ -49,57 +49,33 @@ def report_progress(
             arguments.if_stopped = "the remaining messages stay in the queue"
 
 
-async def scan(
+async def run_scan(
     client: MemberClient,
     arguments: Namespace,
-    method: str,
-    request: Any,
-    take: Callable[[Any], bool | None],
+    scan: Scan,
     describe: Callable[[], str],
-) -> pb.ScanProgress:
-    """Call a method until its scan is complete, or `take(response)` returns true. Each call has its own timeout."""
-    is_change, total = method.endswith("Matching"), pb.ScanProgress()
+    take: Callable[[Any], bool | None] | None = None,
+) -> Any:
+    """Run a scan, and return its total. `take` gets the responses instead, and can end it by returning true."""
+    is_change, progress = scan.method.endswith("Matching"), scan.total.progress
+
+    async def call(method: str, request: Any) -> Any:
+        client.extend_deadline(arguments.timeout)
+        if scan.method in ("PurgeMatching", "RunMatching") and request.count:  # A retry would change that many more.
+            return await client.call_version_gated(method, request, repeated_for_s=0)
+        return await client.call_version_gated(method, request, at_most_once=is_change)
 
     async def step() -> bool:
-        name = f"Queues.{method}"
-        if method in ("PurgeMatching", "RunMatching") and request.count:  # A retry would change that many more.
-            response = await client.call_version_gated(name, request, repeated_for_s=0)
-        else:
-            response = await client.call_version_gated(name, request, at_most_once=is_change)
-        response.progress.scanned += total.scanned
-        total.CopyFrom(response.progress)
-        request.cursor = total.cursor
-        return take(response) or total.complete
+        return (take or scan.add)(await scan.step(call)) or scan.is_over
 
     def describe_all() -> str:
-        return f"{describe()}, {total.scanned:,} examined" if total.first_cursor else ""
+        return f"{describe()}, {progress.scanned:,} examined" if progress.first_cursor else ""
 
     with report_progress(arguments, describe_all, is_change=is_change) as show:
-        while True:
-            client.extend_deadline(arguments.timeout)
-            if await (run_shielded(step()) if is_change else step()):  # After Ctrl-C, the total must be exact.
-                return total
+        # After Ctrl-C, the total of a change must be exact.
+        while not (scan.is_over or await (run_shielded(step()) if is_change else step())):
             show()
-
-
-class Counts:
-    """The sum of the responses to a count."""
-
-    def __init__(self, by: Sequence[str]) -> None:
-        self.matched = 0
-        self.values = {name: Counter[str]() for name in by}
-        self.cut = Counter[str]()
-        self.examples: dict[str, str] = {}  # By the type of an error.
-        self.first_cursor = ""
-
-    def add(self, response: pb.CountMessagesResponse) -> None:
-        """Add the next response."""
-        self.matched += response.matched
-        self.first_cursor = response.progress.first_cursor
-        for tally in response.tallies:
-            self.values[tally.by].update({each.value: each.messages for each in tally.values})
-            self.cut[tally.by] += tally.cut
-            self.examples = {each.value: each.example for each in tally.values if each.example} | self.examples
+    return scan.total
 
 
 async def count_matches(
@@ -108,7 +84,7 @@ async def count_matches(
     """Count all messages that match."""
     counts = Counts(by)
     request = pb.CountMessagesRequest(name=name, filter=wanted, by=counts.values)
-    await scan(client, arguments, "CountMessages", request, counts.add, lambda: f"{counts.matched:,} counted")
+    await run_scan(client, arguments, Scan(request), lambda: f"{counts.matched:,} counted", counts.add)
     return counts
 
 

@@ -5,9 +5,10 @@ from argparse import Namespace
 from sybline import limits
 from sybline.cli.arguments import UsageError
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
-from sybline.cli.commands.scans import Counted, count_matches, read_limit, scan
+from sybline.cli.commands.scans import Counted, count_matches, read_limit, run_scan
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
+from sybline.client.scans import Scan
 from sybline.util.durations import parse_duration_ms, write_duration
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
@@ -59,23 +60,14 @@ async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | N
 async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
     """End the delay or the backoff of the matching messages."""
     check_ids_stand_alone(arguments)
-    wanted, (most, cursor), released = read_filter(arguments), read_limit(arguments), 0
-    request = pb.RunMatchingRequest(
-        name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor, count=most
-    )
+    wanted, (most, cursor) = read_filter(arguments), read_limit(arguments)
+    request = pb.RunMatchingRequest(name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor)
     if arguments.id:
         request = pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)
-
-    def take(response: pb.RunMatchingResponse) -> bool:
-        nonlocal released
-        released += response.released
-        if most:
-            request.count -= response.released
-        return released == most
+    scan = Scan(request, most)
 
     def describe() -> str:
-        return f"{format_count(released, 'message')} made ready"
+        return f"{format_count(scan.done, 'message')} made ready"
 
-    if most != 0:
-        await scan(client, arguments, "RunMatching", request, take, describe)
-    return CommandResult({"released": released}, describe())
+    await run_scan(client, arguments, scan, describe)
+    return CommandResult({"released": scan.done}, describe())
