@@ -1,6 +1,7 @@
 """Django's settings. `run.py` and kubernetes/shop.yaml set the variables."""
 
 import os
+import secrets
 import ssl
 from pathlib import Path
 
@@ -9,6 +10,14 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.envi
 DATABASES["default"]["OPTIONS"] = {"timeout": 60}  # All processes take turns to write.
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INCIDENT = Path(os.environ["SHOP_DATABASE"]).with_name("incident")  # While this file exists, three tasks misbehave.
+
+# For the page with a merchant's failed tasks, which `run.py` serves.
+ROOT_URLCONF = "shop.urls"
+ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
+SECRET_KEY = secrets.token_hex()
+MIDDLEWARE = ["django.middleware.common.CommonMiddleware", "django.middleware.csrf.CsrfViewMiddleware"]
+TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}]
+SYBLINE_URL = os.environ.get("SYBLINE_URL")
 
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
 CELERY_TASK_DEFAULT_QUEUE = "shop"

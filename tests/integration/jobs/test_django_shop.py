@@ -44,12 +44,24 @@ async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_con
             deployed = time.strftime("%Y-%m-%dT%H:%M:%S")
             await asyncio.to_thread(subprocess.run, last.decode().partition("run: ")[2], shell=True, check=True)
             await find_the_incident(f"http://127.0.0.1:{ports['console']}", deployed)
+            await retry_failed_tasks((await asyncio.to_thread(shop.stdout.readline)).split()[-1].decode())
             children = subprocess.check_output(["pgrep", "-P", str(shop.pid)], text=True).split()
         finally:
             shop.terminate()
         assert await asyncio.to_thread(shop.wait, HANG_S) == 0
     assert len(children) == 3, "the broker and two workers"
     assert not [pid for pid in children if Path("/proc", pid).exists()], "they outlive their data"
+
+
+async def retry_failed_tasks(url: str) -> None:
+    async with chromium() as browser:
+        page = await open_page(browser, url)
+        await page.goto(url.replace("megastore", "nobody"))
+        await expect(page.get_by_text("There are none.")).to_be_visible()
+        await page.goto(url)
+        await expect(page.get_by_role("row").nth(1)).to_contain_text(re.compile(r"send_invoice\(\d+\).*Error"))
+        await page.get_by_role("button", name="Retry all").click()
+        await expect(page.get_by_role("status")).to_have_text(re.compile(r"Retried [1-9]\d*\.$"))
 
 
 async def find_the_incident(console: str, deployed: str) -> None:
