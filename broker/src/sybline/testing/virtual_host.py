@@ -4,13 +4,11 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from functools import cached_property
 from typing import Any, Final
 
 from sybline.addresses import format_amqp_url
 from sybline.client.access import Access
-from sybline.client.blocking import BlockingBroker
-from sybline.client.broker import connect
+from sybline.client.broker import Broker
 from sybline.client.connection import Connection
 from sybline.client.http2 import Http2Channel
 from sybline.client.listing import list_all
@@ -18,7 +16,7 @@ from sybline.client.loop_thread import LoopThread
 from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at
 from sybline.testing.job_names import JobNames
 from sybline.testing.member_process import FixtureMember
-from sybline.testing.queued_jobs import STATES, Job
+from sybline.testing.queued_jobs import STATES, Job, as_test_job
 from sybline.testing.real_time import RealTimeLoop
 from sybline.v1 import queues_pb2, vhosts_pb2
 
@@ -54,6 +52,9 @@ class VirtualHost:
         stack.callback(run, self._connection.close)
         run(call, "Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name=self.name))
         stack.callback(run, call, "Vhosts.DeleteVhost", vhosts_pb2.DeleteVhostRequest(name=self.name))
+        access = Access((member.address,), *login, vhost=self.name)
+        self._broker = Broker(access, timeout=_TIMEOUT_S, open_channel=Http2Channel)
+        stack.callback(run, self._broker.close)
 
     def use_celery(self, app: Any) -> None:
         """Connect a Celery application to this virtual host until the test ends, whatever its settings name.
@@ -88,7 +89,7 @@ class VirtualHost:
             raise ValueError(f"state must be one of {', '.join(STATES)}, not {state!r}")
         if not isinstance(name, str | None):
             raise TypeError(f"name must be a string, such as `task.name`, not {name!r}")
-        found = [job for queue in self._list_queues() for job in self._loop.run(read_jobs, self._call, queue)]
+        found = [job for queue in self._list_queues() for job in self._loop.run(self._read_jobs, queue)]
         self._names.seen.update(job.name for job in found)
         return [job for job in found if name in (None, job.name) and state in (None, job.state)]
 
@@ -127,11 +128,14 @@ class VirtualHost:
             name: Only those of this task or actor, by its full name.
         """
         wanted: dict[str, Any] = {"states": ("scheduled", "delayed")} if name is None else {"job": name}
-        return sum(self._broker.run_now(queue, **wanted) for queue in self._list_queues())
+        released = sum(self._loop.run(self._broker.run_now, queue, **wanted) for queue in self._list_queues())
+        if name is not None and not released:
+            self._names.check(name, is_strict=False)
+        return released
 
-    @cached_property
-    def _broker(self) -> BlockingBroker:
-        return self._stack.enter_context(connect(self.url, timeout=_TIMEOUT_S).blocking())
+    async def _read_jobs(self, queue: str) -> list[Job]:
+        """Results, events and control messages have no name."""
+        return [as_test_job(job) async for job in self._broker.jobs(queue) if job.name]
 
     def _list_queues(self) -> list[str]:
         request, found = queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse()
