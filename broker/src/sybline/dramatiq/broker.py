@@ -38,6 +38,7 @@ from sybline.dramatiq.headers import (
 )
 from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
 from sybline.jobs.failover import Send, SendTimeoutError, read_send_timeout
+from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.producers import Producer, ProducerPool
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
@@ -255,7 +256,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def _name_connections(self) -> None:
         """Give this worker's later connections its name. The constructor may have run in another process."""
-        name = f"dramatiq-{os.getpid()}@{socket.gethostname()}"
+        name = DRAMATIQ.worker.format(pid=os.getpid(), host=socket.gethostname())
         for each in self._list_members():
             each.client_properties = {"connection_name": name, **(each.client_properties or {})}
 

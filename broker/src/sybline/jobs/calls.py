@@ -32,7 +32,7 @@ def describe_call(content: JobContent) -> str:
     """
     if not (name := re.split(r"[.:]", content.job())[-1]):
         return ""
-    args, kwargs = (content.header(each) if each else None for each in content.framework().arguments)
+    args, kwargs = map(content.header, content.framework().arguments)
     if args is None and kwargs is None:
         parts = _read_body(content.body)
     else:

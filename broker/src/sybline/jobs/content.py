@@ -65,9 +65,10 @@ class JobContent(ABC):
         return str(value) if type(value) in kinds else ""
 
     def _read_time_ms(self, place: str) -> int:
-        if text := self._read(place, (int, float)):
-            if (whole := text.partition(".")[0]).isdecimal() and len(whole) <= _TIME_DIGITS_MAX:
-                return int(whole)
+        text = self._read(place, (str, int, float))
+        if place.startswith((BODY, OPTIONS)) and (whole := text.partition(".")[0]).isdecimal():
+            return int(whole) if len(whole) <= _TIME_DIGITS_MAX else 0
+        if text:
             with suppress(ValueError, OverflowError):  # A header may be anything.
                 time = datetime.fromisoformat(text)
                 return int(time.timestamp() * 1000) if time.tzinfo else 0

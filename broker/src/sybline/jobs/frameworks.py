@@ -1,4 +1,4 @@
-"""Where each framework keeps the parts of a job. No other module of a member names a framework's fields."""
+"""Where each framework keeps the parts of a job."""
 
 from typing import Final, NamedTuple
 
@@ -14,9 +14,9 @@ class Framework(NamedTuple):
     id: str
     error: str = ERROR_HEADER
     retries: str = ""  # How often the framework has published the job again.
-    eta: str = ""  # The worker holds the job unacked until this time, in ISO 8601 or Unix milliseconds.
+    eta: str = ""  # The worker holds the job unacked until this time: ISO 8601, or Unix milliseconds in a body.
     expires: str = ""  # After this time, the worker acks it without a run.
-    arguments: tuple[str, str] = ("", "")  # Its positional and keyword arguments as texts, which may hide secrets.
+    arguments: tuple[str, str] = ("argsrepr", "kwargsrepr")  # Headers that stand in for them, and may hide secrets.
     retry_bodies: tuple[bytes, ...] = ()  # Patterns of bodies with a retry, where %b stands for a positive counter.
     worker: str = ""  # The name of a worker's connections, if it has the process id.
     stop: tuple[str, str] = ("", "")  # The command that stops the job with the id {}, and what its user must know.
@@ -28,7 +28,6 @@ CELERY: Final = Framework(
     retries="retries",
     eta="eta",
     expires="expires",
-    arguments=("argsrepr", "kwargsrepr"),
     retry_bodies=(
         rb'\{"body": (?>.*?"headers": \{"lang": ).*?%b',  # kombu's envelope, in which sybline:// sends a task.
         rb'\{"task": .*?%b[0-9]*, "eta": ',  # Celery's protocol 1.
