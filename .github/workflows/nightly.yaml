@@ -40,6 +40,7 @@ jobs:
           - explore
           - chaos chaos-members
           - chaos STREAMS=1
+          - chaos-jobs N=20
           - power
           - test-backup-interference
     steps:
@@ -52,10 +53,10 @@ jobs:
           python-version: "3.11"
           cache: pip
           cache-dependency-path: requirements/dev.txt
-      - name: Install Redis, jq, the Nagios checks, and a libnghttp2 with the fixes that the gRPC engine requires
+      - name: Install Redis, PostgreSQL, jq, the Nagios checks, and a libnghttp2 with the fixes that the gRPC engine requires
         run: |
           sudo apt-get update -qq
-          sudo apt-get install -qq --no-install-recommends redis-server jq nagios-plugins-rabbitmq libnghttp2-14
+          sudo apt-get install -qq --no-install-recommends redis-server postgresql jq nagios-plugins-rabbitmq libnghttp2-14
           echo "$CONDA/condabin" >>"$GITHUB_PATH"  # installs RabbitMQ
       - if: matrix.target == 'examples'
         name: Install grpcurl

@@ -1,11 +1,13 @@
 """The checker accepts a correct history, and names each way in which one can be wrong."""
 
+import re
 from dataclasses import replace
 
 import pytest
 
 from tests.job_faults.checker import HURRIED, History, Note, Period, check
 from tests.job_faults.plan import LONG, SHORT, plan_of
+from tests.support.repository import ROOT
 
 BODY = "joined-web1-0"
 PARTS = [f"{BODY}/{number}" for number in range(4)]
@@ -56,3 +58,14 @@ def test_wrong_history_is_named(key: str, changes: dict[str, object], expected: 
 def test_twenty_seeds_give_each_application_each_fault() -> None:
     met = {(plan.framework, plan.backend, fault) for plan in map(plan_of, range(1, 21)) for fault in plan.faults}
     assert len(met) == 4 * len(LONG + SHORT)
+
+
+def test_manual_names_a_test_for_each_guarantee() -> None:
+    def read_rows(page: str) -> dict[str, str]:
+        table = (ROOT / page).read_text().split("| Guarantee |")[1].split("\n\n")[0]
+        return dict(re.findall(r"^\| \[?(\w[\w ]*\w)[^|]*\|(.*)", table, re.MULTILINE))
+
+    rows = read_rows("docs/internals/testing.md")
+    assert list(rows) == list(read_rows("README.md"))
+    for text in rows.values():
+        assert {(ROOT / each).exists() for each in re.findall(r"`(tests/.*?)`", text)} == {True}, text
