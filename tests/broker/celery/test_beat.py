@@ -377,6 +377,16 @@ async def test_deadline_can_be_limited_to_crontabs_as_in_plain_celery(claiming, 
     assert [await claiming.runs_at(each, running) for each in (10, 4_000)] == [0, runs]
 
 
+def test_stop_signal_during_a_step_is_not_taken_for_a_lost_connection():
+    class Stopped(beat.Scheduler):
+        def is_due(self, entry):
+            self.close()  # Celery's signal handler does this, and py-amqp then fails to restore its socket's timeout.
+            raise OSError("Bad file descriptor")
+
+    with Beats(None, "memory://") as beats, pytest.raises(SystemExit):
+        beats.start(kind=Stopped).tick()
+
+
 def test_class_with_its_own_storage_runs_unchanged_with_a_warning(caplog):
     kind = type("Own", (beat.Scheduler,), {"sync": lambda _: 1})
     with Beats(None, "memory://") as beats:

@@ -90,7 +90,7 @@ class EntryRunner:
         except DeniedError as denied:
             return self._on_denied(denied.args[0])
         except Exception as error:  # noqa: BLE001 - the scheduler's edge: one entry must not stop the others
-            self._scheduler.drop_connection()
+            self._scheduler.recover_or_exit()
             if state := self.record.read_denial(error):
                 return self._on_denied(state)
             handover_s = self.record.handover_s if isinstance(error, ApplyError) else 0

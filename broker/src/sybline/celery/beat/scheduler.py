@@ -60,6 +60,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         self.claimant, self.entry_runners = uuid(), dict[str, EntryRunner]()
         self.has_claims: bool | None = None  # None until the cluster has responded.
         self.has_ticked = False  # A subclass may have a loop of its own instead.
+        self.__is_closed = self.__is_in_tick = False
 
     def setup_schedule(self) -> None:
         super().setup_schedule()
@@ -114,7 +115,14 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def tick(self, *_: Any, **__: Any) -> float:
         """Send what is due, and return the seconds until the next call."""
-        self.has_ticked = True
+        self.has_ticked, self.__is_in_tick, self.__is_closed = True, True, False
+        try:
+            return self._take_steps()
+        finally:
+            self.__is_in_tick = False
+            self._exit_if_closed()
+
+    def _take_steps(self) -> float:
         self._follow_entries()
         due = self._list_due()
         plain = [each for each in due if each.record.is_one_publish()]
@@ -171,20 +179,32 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
                     if not runner.attempt() or batch.error or "producer" not in vars(self):
                         raise ConnectionError(f"the batch has ended at {runner.key}")
         except Exception as error:  # noqa: BLE001 - whatever has ended the batch, each entry gets its own try
+            self.recover_or_exit()
             log.warning("beat: Sending the remaining entries one by one: %r", error)
-            self.drop_connection()
             # These start anew from the broker's records, where a task that has not arrived still has its claim.
             for key in [each.key for each in due if each.was_first]:
                 del self.entry_runners[key]
 
+    def recover_or_exit(self) -> None:
+        """Prepare the next attempt after an error, unless a signal has stopped the scheduler meanwhile."""
+        self._exit_if_closed()
+        self.drop_connection()
+
+    def _exit_if_closed(self) -> None:
+        if self.__is_closed:  # The error of the closed socket may have replaced the signal handler's SystemExit.
+            raise SystemExit
+
     def close(self) -> None:
+        if self.__is_in_tick:  # A signal may have come in the middle of a frame, where an orderly close would hang.
+            self.__is_closed = True
+            self.drop_connection()
         super().close()
         self.drop_connection()  # Celery 5.5 leaves the connection open.
 
     def _ensure_connected(self) -> Any:  # See `patches.BEAT_CONNECTION`.
         connection = self.connection
         if not connection.transport_options.get("confirm_publish", True):  # A claim needs its response.
-            connection.transport_options = {**connection.transport_options, "confirm_publish": True}
+            connection.transport_options["confirm_publish"] = True
         if self.has_ticked:
             connection.ensure_connection(**sending.RECONNECT, timeout=2 * sending.TIMEOUT_S)
         else:  # An error would end the application's own loop.
