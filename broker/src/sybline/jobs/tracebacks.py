@@ -22,7 +22,7 @@ def read_error(text: str) -> str:
     tracebacks = _list_tracebacks(text)
     frames = _FRAME.findall(tracebacks[0].rpartition(_TRACEBACK)[2])
     exceptions = "\n".join(dict.fromkeys(map(_last_exception, tracebacks)))
-    return add_frames(exceptions, (Frame(path, int(line), function) for path, line, function in frames))
+    return add_frames(exceptions, (Frame(path, int(line), function) for path, line, function in frames), tracebacks[0])
 
 
 def _list_tracebacks(text: str) -> list[str]:

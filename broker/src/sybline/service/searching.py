@@ -7,7 +7,7 @@ from typing import Final
 from sybline.jobs.calls import describe_call
 from sybline.service.header_sets import read_header_set
 from sybline.service.message_content import MessageContent
-from sybline.util.error_texts import split_error
+from sybline.util.error_texts import split_error, split_frame
 
 WORDS_MAX: Final = 16
 WORD_CHARACTERS_MAX: Final = 1_000
@@ -29,7 +29,10 @@ def classify_error(text: str) -> str:
 def name_cause(text: str) -> str:
     """Return the type of an error with its innermost frame, which tells two bugs with one exception apart."""
     exception, frames = split_error(text)
-    return " at ".join([classify_error(exception), *frames[:1]])
+    if not frames:
+        return classify_error(exception)
+    place, wrapped = split_frame(frames[0])
+    return f"{classify_error(exception)}{wrapped and f' from {classify_error(wrapped)}'} at {place}"
 
 
 class LooseSearch:
