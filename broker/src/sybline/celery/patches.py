@@ -4,7 +4,6 @@ Code replaces an attribute only through an entry of this module, and a replaceme
 the start, so that a release of Celery which has changed one of them stops there, and not in the middle of a task.
 """
 
-import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -12,6 +11,8 @@ from typing import Any, Final, Literal
 
 import celery
 from celery.utils.imports import symbol_by_name
+
+from sybline.celery import used_names
 
 Role = Literal["sender", "worker", "beat"]  # Every process is a sender.
 
@@ -24,7 +25,7 @@ class Patch:
     owner: str  # The class, as `module:name`.
     attribute: str
     reason: str
-    parameters: tuple[str, ...] = ()  # Those that the replacement reads by name.
+    parameters: tuple[str, ...] = ()  # Its first ones, in order, as far as the replacement reads them.
     first_release: tuple[int, int] = (0, 0)  # The first release of Celery that has it.
     is_added: bool = False  # The class has no such attribute of its own.
 
@@ -53,9 +54,7 @@ class Patch:
             original: Any = None if self.is_added else getattr(owner, self.attribute)
         except (ImportError, AttributeError):
             return False
-        found = inspect.signature(original).parameters if self.parameters else {}
-        is_wrapped = any(each.kind is each.VAR_POSITIONAL for each in found.values())  # A tracer has hidden the names.
-        return is_wrapped or all(name in found for name in self.parameters)
+        return not self.parameters or used_names.has_parameters(original, self.parameters)
 
 
 def list_patches() -> list[Patch]:
@@ -64,13 +63,11 @@ def list_patches() -> list[Patch]:
 
 
 def check(role: Role) -> None:
-    """Raise RuntimeError if an attribute that this kind of process replaces has changed."""
+    """Raise RuntimeError if an attribute that this kind of process replaces or uses has changed."""
     for each in list_patches():
         if each.role == role and each.is_needed and not each.fits():
-            raise RuntimeError(
-                f"sybline.celery.setup does not work with Celery {celery.__version__} and its libraries, because "
-                f"{each.owner}.{each.attribute} has changed; install the versions that sybline[celery] requires"
-            )
+            raise used_names.changed_error(each.owner, each.attribute)
+    used_names.check(role)
 
 
 # --- senders ---

@@ -21,13 +21,18 @@ USED: Final = {
         "celery.app.defaults": "_TO_OLD_KEY",
         "celery:Celery": "_get_backend() send_task(name,*)",
         "celery.app.amqp:AMQP": "_create_task_sender()",
-        "celery.backends.base:Backend": "store_result(task_id,result,state,*)",
+        "celery.backends.base:Backend": "store_result(task_id,result,state,*) "
+        "apply_chord(header_result_args,*) on_chord_part_return(request,state,*)",
+        "celery.app.control:Control": "broadcast(command,arguments,*)",
         "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*)",
         "celery.canvas:Signature": "apply(args,kwargs,*) clone(args,kwargs,*)",
         "kombu:Producer": "publish(body,*)",
+        "kombu.transport.pyamqp:Transport": "verify_connection(connection) register_with_event_loop(connection,loop)",
+        "amqp:Connection": "drain_events(timeout) blocking_read(timeout)",
     },
     "worker": {
         "kombu:Consumer": "_active_tags",
+        "kombu.pidbox:Node": "handle_message(body,*)",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
         "send_event(type,*)",
@@ -109,7 +114,7 @@ def _fits(owner: str, use: str) -> bool:
         function = getattr(found, name)
     except (ImportError, AttributeError):
         return False
-    if not (getattr(function, "__module__", None) or "").startswith(tuple(TESTED)):
+    if not (getattr(function, "__module__", None) or "").startswith((*TESTED, "amqp")):
         return True  # The application has replaced it, and may name the parameters as it likes.
     is_method = inspect.isclass(found) and not inspect.ismethod(function)
     return has_parameters(function, re.findall(r"\w+", parameters), is_method=is_method, is_exact="*" not in parameters)
