@@ -5,6 +5,7 @@ Its name and its routing key are among those of remote control, so whoever may r
 
 import logging
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from time import monotonic
@@ -14,53 +15,62 @@ import amqp
 
 from sybline.celery.links import AmqpLink, link_of
 
-_ARGUMENTS: Final = {"x-max-age": "35D", "x-max-length-bytes": 8 * 2**20}
+_ARGUMENTS: Final = {"x-max-age": "35D", "x-max-length-bytes": 4 * 2**20}
 _ROUTING_KEY: Final = "revoked"
+_OFFSET: Final = "x-stream-offset"
 _PREFETCH: Final = 1_000
 _CONFIRM_S: Final = 10.0
 _SILENCE_S: Final = 20.0
-_RECOUNT_S: Final = 1.0
+_POLL_S: Final = 1.0
 log = logging.getLogger(__name__)
 
 
-class RevocationStream:
+class RevocationStream(ABC):
     """The stream of an application, on one kombu connection. Its methods raise the errors of that connection."""
 
     def __init__(self, app: Any, connection: Any) -> None:
         self._connection, self._exchange = connection, app.control.mailbox.reply_exchange
         self.name = f"revoked.{app.control.mailbox.exchange.name}"
         self.is_followed = False
-        self._received = 0
+        self.next_offset = 0
+        self._end_offset = 0  # Where `catch_up` ends.
 
+    @abstractmethod
     def append(self, records: Iterable[bytes]) -> None:
         """Store records. The first one creates the stream, so an application that never revokes has none."""
-        raise NotImplementedError
 
-    def follow(self, on_record: Callable[[bytes], None]) -> None:
-        """Have all records passed to a function, from the oldest on, if the stream exists."""
-        raise NotImplementedError
+    @abstractmethod
+    def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
+        """Have the records from an offset on passed to a function, if the stream exists."""
 
     def close(self) -> None:
         """Stop what would outlive the connection."""
+        self.is_followed = False
 
-    def _count(self) -> int:
-        raise NotImplementedError
+    @abstractmethod
+    def _read_offsets(self) -> range | None:
+        """Return those of the retained records, or None if there is no stream."""
 
+    @abstractmethod
     def _wait_for_record(self) -> None:
-        raise NotImplementedError
+        """Wait for up to `_POLL_S`."""
 
-    def catch_up(self) -> None:
-        """Wait until `follow` has passed on the records that exist now."""
-        count, progress_s = self._count() if self.is_followed else 0, monotonic()
-        while self.is_followed and (before := self._received) < count:
+    def catch_up(self, on_record: Callable[[bytes], None], offset: int) -> None:
+        """Follow the stream from where an earlier connection has left it, and wait for the records that exist now."""
+        self.next_offset = offset
+        if (offsets := self._read_offsets()) is None:
+            return
+        self._end_offset = offsets.stop if offsets else 0
+        self.follow(on_record, offset if offset <= offsets.stop else 0)  # The stream may be a new or a restored one.
+        progress_s = monotonic()
+        while self.is_followed and (before := self.next_offset) < self._end_offset:
             self._wait_for_record()
-            if self._received > before:
+            if self.next_offset > before:
                 progress_s = monotonic()
-            elif monotonic() - progress_s >= _RECOUNT_S:
-                count = min(count, self._count())  # Retention may have deleted some. This also tests the connection.
-                if monotonic() - progress_s > _SILENCE_S:
-                    log.error("%s has delivered %d of %d records, so revoked tasks may run", self.name, before, count)
-                    return
+            elif monotonic() - progress_s > _SILENCE_S:
+                self._read_offsets()  # This raises if the connection is the cause.
+                log.error("%s delivers nothing from offset %d on, so revoked tasks may run", self.name, before)
+                return
 
 
 def open_stream(app: Any, connection: Any) -> RevocationStream:
@@ -83,36 +93,47 @@ class _AmqpStream(RevocationStream):
             channel.basic_publish_confirm(amqp.Message(record), *route, mandatory=True, timeout=_CONFIRM_S)
         channel.close()
 
-    def follow(self, on_record: Callable[[bytes], None]) -> None:
-        self._channel = channel = self._connection.channel()
-        channel.auto_decode = False
-
+    def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
         def on_message(message: Any) -> None:
             on_record(bytes(message.body or b""))
-            self._received += 1
-            channel.basic_ack(message.delivery_tag)
+            self.next_offset = message.headers[_OFFSET] + 1
+            if self.next_offset >= self._end_offset or message.delivery_tag % (_PREFETCH // 2) == 0:
+                channel.basic_ack(message.delivery_tag, multiple=True)
 
         def on_cancel(_tag: str) -> None:
-            self.is_followed = False
+            self.is_followed, self.next_offset, self._end_offset = False, 0, 0
 
+        channel, self.next_offset = self._connection.channel(), offset
+        channel.auto_decode = False
+        channel.basic_qos(0, _PREFETCH, False)
         try:
-            with suppress(amqp.NotFound):
-                channel.basic_qos(0, _PREFETCH, False)
-                arguments = {"x-stream-offset": "first"}
-                channel.basic_consume(self.name, callback=on_message, arguments=arguments, on_cancel=on_cancel)
-                self.is_followed = True
-        except amqp.ChannelError:
+            channel.basic_consume(self.name, callback=on_message, arguments={_OFFSET: offset}, on_cancel=on_cancel)
+        except amqp.ChannelError as error:
             channel.close()
-            raise
-        if not self.is_followed:
-            channel.close()
+            if not isinstance(error, amqp.NotFound):
+                raise
+        else:
+            self.is_followed = True
 
-    def _count(self) -> int:
-        return int(self._channel.queue_declare(self.name, passive=True).message_count)
+    def _read_offsets(self) -> range | None:
+        """AMQP reports only a count, so this also reads the oldest record."""
+        with self._connection.channel() as channel, suppress(amqp.NotFound):
+            count, oldest = channel.queue_declare(self.name, passive=True).message_count, list[Any]()
+            if not count:
+                return range(0)
+            channel.basic_qos(0, 1, False)
+            channel.basic_consume(self.name, callback=oldest.append, arguments={_OFFSET: "first"})
+            ends_s = monotonic() + _SILENCE_S
+            while not oldest:
+                if monotonic() > ends_s:
+                    raise TimeoutError(f"{self.name} does not deliver its oldest record")
+                self._wait_for_record()
+            return range(first := oldest[0].headers[_OFFSET], first + count)
+        return None
 
     def _wait_for_record(self) -> None:
         with suppress(TimeoutError):
-            self._connection.drain_events(timeout=_RECOUNT_S)
+            self._connection.drain_events(timeout=_POLL_S)
 
 
 class _GrpcStream(RevocationStream):
@@ -122,25 +143,25 @@ class _GrpcStream(RevocationStream):
     def append(self, records: Iterable[bytes]) -> None:
         key = f"{self._exchange.name}/{_ROUTING_KEY}"
         with self._use_client() as broker:
-            if self._count() < 0:
+            if self._read_offsets() is None:
                 broker.create_queue(self.name, key=key, queue_type="stream", arguments=_ARGUMENTS)
             broker.bind(self.name, key)
             for record in records:
                 broker.publish(key, record)
 
-    def follow(self, on_record: Callable[[bytes], None]) -> None:
-        if self._count() < 0:
+    def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
+        if self._read_offsets() is None:
             return
         with self._use_client() as broker:
-            self._consumer = broker.consume(self.name, start="first", prefetch=_PREFETCH)
-        self._has_record, self.is_followed = threading.Event(), True
+            self._consumer = broker.consume(self.name, start=offset, prefetch=_PREFETCH)
+        self._has_record, self.is_followed, self.next_offset = threading.Event(), True, offset
         threading.Thread(target=self._read, args=(on_record,), name="sybline revocations", daemon=True).start()
 
     def _read(self, on_record: Callable[[bytes], None]) -> None:
         try:
             for message in self._consumer:
                 on_record(message.body)
-                self._received += 1
+                self.next_offset = message.offset + 1
                 self._has_record.set()
                 message.ack()
         except self._connection.channel_errors as error:
@@ -154,16 +175,15 @@ class _GrpcStream(RevocationStream):
             self.is_followed = False
             self._consumer.close()
 
-    def _count(self) -> int:
-        """Return -1 if there is no stream."""
+    def _read_offsets(self) -> range | None:
         try:
             with self._use_client() as broker:
-                return len(broker.queue_info(self.name).offsets or ())
+                return broker.queue_info(self.name).offsets or range(0)
         except self._connection.channel_errors as error:
             if getattr(error, "reason", "") != "QUEUE_NOT_FOUND":
                 raise
-        return -1
+        return None
 
     def _wait_for_record(self) -> None:
-        self._has_record.wait(_RECOUNT_S)
+        self._has_record.wait(_POLL_S)
         self._has_record.clear()

@@ -21,7 +21,7 @@ _ATTEMPTS: Final = 10
 log = logging.getLogger(__name__)
 
 
-class Revocations(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
+class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
     """The revocations that one `JobConsumer` knows."""
 
     requires = (Control,)  # A stream that is created after this step's start is noticed by its command.
@@ -32,7 +32,7 @@ class Revocations(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is n
         self._stored, self._heard = RevokedKeys(), RevokedKeys()  # The latter are not known to be stored.
         self._stream: RevocationStream | None = None
         self._timer: Any = None
-        self._failures = 0
+        self._failures = self._next_offset = 0
 
     def include_if(self, consumer: Any) -> bool:
         return consumer.link is not None
@@ -53,6 +53,7 @@ class Revocations(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is n
         if timer is not None:
             timer.cancel()
         if stream is not None:
+            self._next_offset = stream.next_offset
             ignore_errors(consumer, stream.close)
 
     def shutdown(self, consumer: Any) -> None:
@@ -67,9 +68,10 @@ class Revocations(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is n
 
     def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
         try:
-            stream.follow(self._on_record)
             if catch_up:
-                stream.catch_up()
+                stream.catch_up(self._on_record, self._next_offset)
+            else:
+                stream.follow(self._on_record)
         except self._consumer.connection_errors:
             raise
         except self._consumer.channel_errors as error:
