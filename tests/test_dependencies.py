@@ -36,6 +36,9 @@ OPTIONAL_IMPORTS = (
     ("sybline.cli.output", "yaml"),
     ("sybline.celery.beat.django_beat", "django"),  # Only if the scheduler is django-celery-beat's.
     ("sybline.celery.beat.django_beat", "django_celery_beat"),
+    ("sybline.celery.application.chords", "django"),  # Only with the result backend that needs it.
+    ("sybline.celery.application.chords", "django_celery_results"),
+    ("sybline.celery.application.chords", "sqlalchemy"),
 )
 
 

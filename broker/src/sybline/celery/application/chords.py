@@ -148,9 +148,9 @@ def _lock_states(backend: Any, ids: list[str]) -> Iterator[str]:
         yield from (found.get(each, states.PENDING) for each in batch)
 
 
-def extend_chord_polling(sender: Any, **_: Any) -> None:
+def extend_chord_polling(app: Any) -> None:
     """Extend the task that polls a chord, once an application has its tasks."""
-    extend(sender.tasks["celery.chord_unlock"], _Polling)
+    extend(app.tasks["celery.chord_unlock"], _Polling)
 
 
 class _Polling(Extension):

@@ -7,7 +7,7 @@ from typing import Any
 from celery import Celery, bootsteps, signals
 
 from sybline.celery import patches
-from sybline.celery.application import backends, chords, defaults
+from sybline.celery.application import backends, defaults
 from sybline.celery.application.calls import wrap_calls
 from sybline.celery.application.eta_events import report_etas
 from sybline.celery.application.job_queues import warn_of_unknown_queues
@@ -37,7 +37,6 @@ def set_up(app: Any) -> None:
     wrap_calls()
     extend_sending(app)
     extend_control(app)
-    app.on_after_finalize.connect(chords.extend_chord_polling)
     app.steps["worker"].add(JobWorker)
     signals.task_prerun.connect(backends.on_task_prerun)
     signals.task_failure.connect(keep_chain)

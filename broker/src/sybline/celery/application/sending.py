@@ -16,7 +16,7 @@ from celery.utils.imports import instantiate
 
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
-from sybline.celery.application import connections, outboxes
+from sybline.celery.application import chords, connections, outboxes
 from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
@@ -66,6 +66,13 @@ class _Application(Extension):
 
     def connection_for_write(self, *values: Any, **options: Any) -> Any:
         return connections.mark(self._inherited.connection_for_write(*values, **options))
+
+    def finalize(self, *values: Any, **options: Any) -> None:
+        """In a spawned process, `setup` runs before the signal `on_after_finalize` exists."""
+        was_finalized = vars(self)["finalized"]
+        self._inherited.finalize(*values, **options)
+        if not was_finalized:
+            chords.extend_chord_polling(self)
 
     def _get_backend(self) -> Any:
         return extend(self._inherited._get_backend(), _Backend)

@@ -153,7 +153,7 @@ class _GrpcStream(RevocationStream):
         if self._read_offsets() is None:
             return
         with self._use_client() as broker:
-            self._consumer = broker.consume(self.name, start=offset, prefetch=_PREFETCH)
+            self._consumer = broker.consume(self.name, start=offset or "first", prefetch=_PREFETCH)
         self._has_record, self.is_followed, self.next_offset = threading.Event(), True, offset
         threading.Thread(target=self._read, args=(on_record,), name="sybline revocations", daemon=True).start()
 
