@@ -20,9 +20,13 @@ later("plain").delay(), later("destination").delay()
 (later("first") | work.si("link").set(task_id="link")).delay()
 app.control.revoke([str(each) for each in range(2500)] + ["id", "link", "reused"])
 app.control.revoke_by_stamped_headers({"campaign": "fall"})
-move_clock()
+move_clock(-20)
+app.control.revoke(["old", "old-link"])
+plain.send_task(work.name, ["old"], task_id="old", queue="jobs")
+app.control.revoke(plain.send_task(work.name, ["old-countdown"], queue="jobs", countdown=1).id)
+move_clock(21)
 later("reused", {"campaign": "fall"}).delay()
-work.delay("ready")
+work.apply_async(["ready"], link=work.si("old-link").set(task_id="old-link"))
 """
 WITHOUT_SETUP = "plain.control.revoke('plain'); plain.control.revoke('destination', destination=['celery@other'])"
 
@@ -51,7 +55,7 @@ async def test_revoked_countdown_does_not_run_after_all_workers_were_replaced(
             run_command(address, "queues run-now jobs --job=celery_endings.work --yes")
             app.start_worker(*WORKER, "-P", pool)
             await app.wait_until_empty(broker)
-            assert sorted(app.notes("ran")) == [("first",), ("kept",), ("ready",), ("reused",)]
+            assert sorted(app.notes("ran")) == [("first",), ("kept",), ("old",), ("old-link",), ("ready",), ("reused",)]
             assert (await app.run("print_states('id stamp plain destination link')")).split() == ["REVOKED"] * 5
             assert STREAM not in app.log
 

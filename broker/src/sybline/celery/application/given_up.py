@@ -2,16 +2,48 @@
 
 import logging
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, Final
 
-from celery import signals
+from celery import signals, states
 from celery.app.task import Context
+from celery.backends.base import DisabledBackend
 from celery.exceptions import NotRegistered
+from kombu.exceptions import ChannelError
 
+from sybline import limits
+from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.envelope import MALFORMED
 
 _DEPENDENTS: Final = ("chord", "chain", "errbacks")
 log = logging.getLogger(__name__)
+
+
+def stays_pending(request: Any, queue: str) -> bool:
+    """Return whether a rejected task has stored no state of its own, and will not return for a retry."""
+    read = getattr(backend := request.task.backend, "_get_task_meta_for", None)  # `rpc://` has none.
+    try:
+        if not _has_dead_letter_queue(request.app, queue):
+            return False
+        return (
+            read is None or isinstance(backend, DisabledBackend) or read(request.id)["status"] in states.UNREADY_STATES
+        )
+    except Exception:  # An error of the backend or the broker must not keep the message from its reject.
+        log.exception("The failure of the task %s could not be stored", request.id)
+        return False
+
+
+@lru_cache
+def _has_dead_letter_queue(app: Any, queue: str) -> bool:
+    """The job defaults create none for a queue with a dead-letter exchange, which may return its tasks."""
+    found = []
+
+    def declare(_: Any, connection: Any) -> None:
+        with connection.channel() as channel, suppress(ChannelError):
+            found.append(channel.queue_declare(queue + limits.DEAD_LETTER_SUFFIX, passive=True))
+
+    call_broker(app, declare)
+    return bool(found)
 
 
 def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:

@@ -110,9 +110,7 @@ class JobRequest(Extension):
             return False
         if error.requeue:
             return bool(self._job_consumer.link.is_last_attempt(self.message))
-        # An application's own dead-letter exchange may return the task for a retry.
-        arguments = getattr(self.task.app.amqp.queues.get(self._job_queue), "queue_arguments", None) or {}
-        return VERSION[:2] < (5, 7) and "x-dead-letter-exchange" not in arguments
+        return VERSION[:2] < (5, 7) and given_up.stays_pending(self, self._job_queue)
 
     def _on_process_lost(self, *values: Any, **options: Any) -> bool:
         """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""

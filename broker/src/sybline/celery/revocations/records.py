@@ -54,6 +54,6 @@ class RevokedKeys(OrderedDict[str, float]):
             self.popitem(last=False)
 
     def covers(self, task_id: str, stamps: object, sent_s: float) -> bool:
-        """Return whether a task is revoked. `sent_s` is 0 if its sender has not noted the time."""
+        """Return whether a task is revoked."""
         times = map(self.get, (dumps(str(task_id)), *_stamp_keys(stamps))) if self else ()
         return any(at_s is not None and sent_s <= at_s + REUSE_AFTER_S for at_s in times)

@@ -1,4 +1,4 @@
-"""The sender's part: it stores a revocation before Celery broadcasts it, and dates the tasks that may reuse a key."""
+"""The sender's part: it stores a revocation before Celery broadcasts it, and dates each task."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -32,9 +32,14 @@ class _Control(Extension):
     app: Any
 
     def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
-        if keys := keys_of_command(command, dict(arguments or {}, **options)):
+        if (keys := keys_of_command(command, dict(arguments or {}, **options))) and not signs_messages(self.app):
             store_revocation(self.app, keys, options.get("connection"))
         return self._inherited.broadcast(command, arguments, *values, **options)
+
+
+def signs_messages(app: Any) -> bool:
+    """Return whether an application obeys only signed commands. Records have no signature."""
+    return bool(app.conf.task_serializer == "auth")
 
 
 def store_revocation(app: Any, keys: Sequence[str], connection: Any = None) -> bool:
@@ -51,11 +56,11 @@ def store_revocation(app: Any, keys: Sequence[str], connection: Any = None) -> b
 
 
 def date_task(app: Any, call: Mapping[str, Any], continued: Any) -> dict[str, Any]:
-    """Return the property `timestamp` for a task whose id or stamp may have been used before.
+    """Return a task's property `timestamp`, which tells it from an earlier one with the same id or stamp.
 
     A task is as old as the request that it continues. Otherwise a countdown before it would outlast its revocation.
     """
-    if "timestamp" in call or not (call.get("task_id") or call.get("stamped_headers")):
+    if "timestamp" in call:
         return {}
-    sent_s = int(app.now().timestamp()) if continued is None else (continued.properties or {}).get("timestamp")
-    return {"timestamp": sent_s} if isinstance(sent_s, int) and sent_s > 0 else {}
+    sent_s = (getattr(continued, "properties", None) or {}).get("timestamp")
+    return {"timestamp": sent_s if isinstance(sent_s, int) and sent_s > 0 else max(0, int(app.now().timestamp()))}

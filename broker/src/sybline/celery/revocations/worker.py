@@ -2,6 +2,7 @@
 
 import logging
 import random
+import re
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -11,13 +12,14 @@ from kombu.common import ignore_errors
 
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
-from sybline.celery.revocations.sending import store_revocation
+from sybline.celery.revocations.sending import signs_messages, store_revocation
 from sybline.celery.revocations.stream import RevocationStream, open_stream
 
 _STORE_AFTER_S: Final = (0.1, 1.0)  # Each worker draws a time, so that most see the record of the first.
 _SAME_COMMAND_S: Final = 60  # A record of this age stands for the command that a worker hears.
 _RETRY_S: Final = 30.0
 _ATTEMPTS: Final = 10
+_RANDOM_ID: Final = re.compile(r"\w{8}-\w{4}-4\w{3}-\w{4}-\w{12}")  # Celery's own, which are never reused.
 log = logging.getLogger(__name__)
 
 
@@ -35,7 +37,8 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         self._failures = self._next_offset = 0
 
     def include_if(self, consumer: Any) -> bool:
-        return consumer.link is not None
+        app = consumer.app
+        return bool(consumer.link and app.conf.worker_enable_remote_control and not signs_messages(app))
 
     def create(self, consumer: Any) -> None:
         for step in consumer.steps:
@@ -62,9 +65,14 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def covers(self, request: Any) -> bool:
         """Return whether a received task is revoked."""
-        sent_s = request.message.properties.get("timestamp")
-        task = request.id, request.request_dict.get("stamps"), sent_s if isinstance(sent_s, int) else 0
-        return self._heard.covers(*task) or self._stored.covers(*task)
+        if not (self._heard or self._stored):
+            return False
+        sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
+        if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
+            if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and self._stored.covers(request.id, None, 0):
+                return True
+            sent_s = self._consumer.app.now().timestamp()
+        return any(each.covers(request.id, fields.get("stamps"), sent_s) for each in (self._heard, self._stored))
 
     def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
         try:
@@ -75,8 +83,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         except self._consumer.connection_errors:
             raise
         except self._consumer.channel_errors as error:
-            if self._consumer.app.conf.worker_enable_remote_control:
-                log.warning("This worker cannot read %s, so it misses earlier revocations: %s", stream.name, error)
+            log.warning("This worker cannot read %s, so it misses earlier revocations: %s", stream.name, error)
 
     def _on_record(self, record: bytes) -> None:
         try:
