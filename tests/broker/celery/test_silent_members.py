@@ -124,6 +124,21 @@ async def test_idle_worker_stays_with_a_healthy_member_and_leaves_a_silent_one(k
     await run_sender(program, kind)
 
 
+@slow
+@short_limits
+async def test_connection_that_only_writes_results_leaves_a_silent_member() -> None:
+    def program(scene: Scene) -> None:
+        with scene.app.producer_or_acquire() as producer:
+            producer.publish("result")
+            scene.proxies[0].hung_below, ends_s = math.inf, time.monotonic() + HANG_S
+            while not scene.proxies[1].accepted:
+                assert time.monotonic() < ends_s
+                producer.publish("result", retry=True)
+                time.sleep(0.1)
+
+    await run_sender(program)
+
+
 def seconds_until_left(watch: failover.SilenceWatch, send: failover.Send | None, *, has_pongs: bool = False) -> int:
     for second in range(1, 100):
         try:

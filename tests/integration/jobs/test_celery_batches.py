@@ -18,7 +18,7 @@ from tests.support.waiting import HANG_S
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 TASKS = int(os.environ.get("GROUP_TASKS", "2000"))  # The long form has 10,000.
-PARTS, REPEATS_MAX = 100, 200
+PARTS = 100
 IN_A_TRANSACTION = """
 from celery.contrib.django.task import DjangoTask
 from django.conf import settings
@@ -64,8 +64,7 @@ async def test_killed_leader_loses_no_task_of_a_group_and_repeats_no_part_of_a_c
         app.start_worker("celery", "-A", "batch_app", "worker", "--pool=solo", "--without-mingle", "--without-gossip")
         async with sybline.connect(*list_urls(cluster, [1, 2, 3], "sybline")) as broker:
             stored, numbers = (await broker.queue_info("group")).ready, []
-            print("repeated tasks:", stored - TASKS)
-            assert TASKS <= stored <= TASKS + REPEATS_MAX
+            assert stored == TASKS
             async with broker.consume("group", prefetch=1000) as consumer:
                 while len(numbers) < stored:
                     message = await consumer.receive(timeout=HANG_S)

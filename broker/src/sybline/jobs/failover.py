@@ -134,7 +134,8 @@ class SilenceWatch:
 
     def on_frame(self) -> None:
         """Note that the member is alive."""
-        self._heard_at_s, self._silent_s, self._has_pinged = monotonic(), 0.0, False
+        self._heard_at_s, self._silent_s = monotonic(), 0.0
+        self._pinged_at_s: float | None = None
 
     def on_response(self) -> None:
         """Note that the member has made progress."""
@@ -155,14 +156,26 @@ class SilenceWatch:
         if is_repeated and self._silent_s >= REPEATED_SILENCE_S:
             raise ConnectionError(f"the broker at {self.address} is still silent")
         limit_s = WORKER_SILENCE_S if send is None else send.limit_s(SENDER_SILENCE_S)
-        if self._has_pinged and self._silent_s >= limit_s:
+        if self._pinged_at_s is not None and self._silent_s >= limit_s:
             raise self.leave(f"it has been silent for {limit_s:g} seconds")
         if send is not None:
             if self._unanswered_s >= min(RESPONSE_S, 0.8 * send.timeout_s):  # A later send must not start here again.
                 raise self.leave(f"it has not responded for {self._unanswered_s:.0f} seconds")
             send.remaining_s()
-        if self._ping is not None and not self._has_pinged and (is_repeated or self._silent_s >= limit_s / 3):
-            self._has_pinged = True
+        if is_repeated or self._silent_s >= limit_s / 3:
+            self._ping_once()
+
+    def poll(self) -> None:
+        """Check a connection that only writes, such as one for results, after reading all that has arrived."""
+        now_s = monotonic()
+        if self._pinged_at_s is not None and now_s - self._pinged_at_s >= RESPONSE_S:
+            raise self.leave(f"it has not answered a ping for {RESPONSE_S:g} seconds")
+        if now_s - self._heard_at_s >= WORKER_SILENCE_S / 3:
+            self._ping_once()
+
+    def _ping_once(self) -> None:
+        if self._ping is not None and self._pinged_at_s is None:
+            self._pinged_at_s = monotonic()
             self._ping()
 
     def leave(self, why: str) -> ConnectionError:

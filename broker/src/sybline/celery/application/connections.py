@@ -153,13 +153,21 @@ class WatchedConnection(Extension):
             self._inherited.drain_events(timeout if send is None else shortest(timeout, send.remaining_s()))
             return
         if timeout == 0:
-            while not self._read_frame(0):
-                pass
+            self._poll()
             return
         left_s = timeout or self.sock.gettimeout() or self.read_timeout or math.inf
         if send is None and any(each.is_closing for each in self.channels.values()):
             send = Send()  # A close deserves no more time than a send.
         self._wait(left_s, send)
+
+    def _poll(self) -> None:
+        """Read without waiting, as py-amqp does before each publish."""
+        try:
+            while not self._read_frame(0):
+                pass
+        except TimeoutError:
+            self._check(self.watch.poll)
+            raise
 
     def _wait(self, left_s: float, send: Send | None) -> None:
         while left_s > 0:
@@ -173,7 +181,7 @@ class WatchedConnection(Extension):
                 if error.errno is not None or frames != self.bytes_recv:  # It is the kernel's, or a callback's.
                     raise
             left_s -= waited_s
-            self._check(waited_s, send)
+            self._check(self.watch.check, waited_s, send)
         raise TimeoutError("timed out")
 
     def _read_frame(self, timeout_s: float) -> bool:
@@ -184,9 +192,9 @@ class WatchedConnection(Extension):
         watch.on_frame()
         return False
 
-    def _check(self, waited_s: float, send: Send | None) -> None:
+    def _check(self, check: Callable[..., None], *values: object) -> None:
         try:
-            self.watch.check(waited_s, send)
+            check(*values)
         except (ConnectionError, SendTimeoutError):
             self.collect()
             raise
@@ -197,7 +205,7 @@ class WatchedConnection(Extension):
         def tick() -> None:
             if self.connected and self.sock.fileno() in loop.readers:
                 self._loop_timer = loop.call_later(failover.WORKER_TICK_S, tick)
-                self._check(failover.WORKER_TICK_S, None)
+                self._check(self.watch.check, failover.WORKER_TICK_S, None)
 
         if self._loop_timer is not None:
             self._loop_timer.cancel()

@@ -29,6 +29,7 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
         self.__dict__.pop("basic_publish", None)  # With `confirm_publish`, this is a variant that waits.
+        self.watch = connection.watch
         self.has_numbers = bool(connection.server_capabilities.get(SEQUENCE_HEADER))
         self.task: OutgoingTask | None = None  # The one that kombu is publishing.
         self.on_return: Callable[..., object] | None = None  # That of its producer.
@@ -157,9 +158,8 @@ class Pipeline:
             try:
                 self._advance(open_max)
             except TimeoutError as error:
-                is_lost = error.errno is not None and not self._is_blocked  # The kernel has given up.
                 self._leave_member()
-                if is_lost or self._channel is None or self._timeout_s is None:
+                if not self._is_own_timeout(error):
                     raise
                 # kombu does not retry this error, which would multiply the timeout.
                 text = f"the broker has confirmed no task for {self._timeout_s:g} seconds; it may have a resource alarm"
@@ -167,9 +167,11 @@ class Pipeline:
 
         next(reversed(self._open.values())).with_retries(self._producer, attempt)()
 
-    @property
-    def _is_blocked(self) -> bool:
-        return bool(self._channel and self._channel.connection and self._channel.connection.watch.is_blocked)
+    def _is_own_timeout(self, error: TimeoutError) -> bool:
+        """Tell the timeout of the batch from those of the kernel, of a login and of a declaration over TLS."""
+        if (channel := self._channel) is None or self._timeout_s is None:
+            return False
+        return bool(channel.watch.is_blocked or (error.errno is None and channel.unconfirmed))
 
     def _advance(self, open_max: int) -> None:
         channel = self._ensure_channel()
