@@ -20,6 +20,7 @@ TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP
 SYBLINE_URL = os.environ.get("SYBLINE_URL")
 
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
+CELERY_BROKER_TRANSPORT_OPTIONS = {"send_timeout": 20}  # A web request must not wait for the end of an alarm.
 CELERY_TASK_DEFAULT_QUEUE = "shop"
 CELERY_BEAT_SCHEDULE = {"unpaid-orders": {"task": "shop.tasks.count_unpaid", "schedule": 10}}
 if ca := os.environ.get("AMQP_CA_FILE"):  # With amqps:// alone, Celery verifies nothing.
