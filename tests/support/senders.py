@@ -121,5 +121,5 @@ async def run_sender(
         if room:
             async with connect(amqp.api) as broker:
                 await broker.create_queue(QUEUE, max_messages=room)
-        with patch.dict("sybline.jobs.failover._left_at_s", clear=True):
+        with patch.dict("sybline.client.job_failover._left_at_s", clear=True):
             await asyncio.to_thread(in_thread)

@@ -299,6 +299,7 @@ AMQP_FRAME_BYTES_MAX: Final = 128 * KIB  # The largest AMQP frame.
 AMQP_CHANNELS_MAX: Final = 2_047  # The most channels of a connection.
 AMQP_SHARED_CHANNELS: Final = 100_000  # `max_share` of a virtual host refers to this many channels on a member.
 AMQP_CONSUMERS_MAX: Final = 50_000  # A member with this many consumers accepts no further AMQP consumer.
+AMQP_RESEND_WINDOW: Final = 256  # A producer can resend this many of its latest numbered messages (T-14).
 AMQP_HEARTBEAT_S: Final = 60  # The heartbeat timeout that a member proposes.
 AMQP_ACK_TIMEOUT_S_DEFAULT: Final = 86_400.0  # The default of `amqp.consumer_timeout_s`.
 AMQP_TABLE_DEPTH_MAX: Final = 32  # The deepest nesting of field tables and arrays.

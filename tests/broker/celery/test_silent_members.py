@@ -13,7 +13,7 @@ from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
 from sybline.dramatiq import SyblineBroker, connections
-from sybline.jobs import failover
+from sybline.client import job_failover
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.celery_apps import new_app
 from tests.support.senders import KINDS, QUEUE, Scene, run_sender
@@ -26,8 +26,8 @@ ALARM, SILENCE_S = ResourceAlarm(1, Resource.DISK), 1.0
 @pytest.fixture
 def _short_limits(monkeypatch) -> None:
     for name in ("SENDER_SILENCE_S", "WORKER_SILENCE_S", "RESPONSE_S"):
-        monkeypatch.setattr(failover, name, SILENCE_S)
-    monkeypatch.setattr(failover, "WORKER_TICK_S", failover.SENDER_TICK_S)
+        monkeypatch.setattr(job_failover, name, SILENCE_S)
+    monkeypatch.setattr(job_failover, "WORKER_TICK_S", job_failover.SENDER_TICK_S)
     monkeypatch.setattr(connections, "CONNECT_S", SILENCE_S)
     monkeypatch.setattr("sybline.client.http2.PING_S", 10 * HANG_S)
 
@@ -139,7 +139,7 @@ async def test_connection_that_only_writes_results_leaves_a_silent_member() -> N
     await run_sender(program)
 
 
-def seconds_until_left(watch: failover.SilenceWatch, send: failover.Send | None, *, has_pongs: bool = False) -> int:
+def seconds_until_left(watch: job_failover.SilenceWatch, send: job_failover.Send | None, *, has_pongs: bool = False) -> int:
     for second in range(1, 100):
         try:
             watch.check(1.0, send)
@@ -151,13 +151,13 @@ def seconds_until_left(watch: failover.SilenceWatch, send: failover.Send | None,
 
 
 def test_limits_are_those_of_the_manual(monkeypatch) -> None:
-    monkeypatch.setattr(failover, "_left_at_s", {})
-    first, pooled, worker, cut_off = (failover.SilenceWatch(name, lambda: None) for name in "aaab")
-    assert [seconds_until_left(each, failover.Send()) for each in (first, pooled)] == [6, 1]
-    assert seconds_until_left(cut_off, failover.Send(), has_pongs=True) == 10
+    monkeypatch.setattr(job_failover, "_left_at_s", {})
+    first, pooled, worker, cut_off = (job_failover.SilenceWatch(name, lambda: None) for name in "aaab")
+    assert [seconds_until_left(each, job_failover.Send()) for each in (first, pooled)] == [6, 1]
+    assert seconds_until_left(cut_off, job_failover.Send(), has_pongs=True) == 10
     worker.check(3600.0, None)  # Its own process was stopped.
     assert seconds_until_left(worker, None) == 14
-    assert not seconds_until_left(failover.SilenceWatch("an older member", None), None)
+    assert not seconds_until_left(job_failover.SilenceWatch("an older member", None), None)
 
 
 @pytest.mark.parametrize("value", [0, -1, True, "soon", math.nan])

@@ -8,7 +8,6 @@ from typing import Final
 
 SEQUENCE_HEADER: Final = "x-sybline-sequence"  # A capability has the same name.
 PRODUCER_BYTES: Final = 16
-RESEND_WINDOW: Final = 256  # A producer can resend this many of its latest messages.
 _VALUE_BYTES: Final = 48
 _HEAD: Final = bytes([len(SEQUENCE_HEADER)]) + SEQUENCE_HEADER.encode() + b"S" + _VALUE_BYTES.to_bytes(4)
 _ENTRY: Final = re.compile(re.escape(_HEAD) + rb"([0-9a-f]{32}):(?!0{15})([0-9]{15})")

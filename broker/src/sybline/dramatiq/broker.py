@@ -37,10 +37,10 @@ from sybline.dramatiq.headers import (
     running_message,
 )
 from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
-from sybline.jobs.failover import Send, SendTimeoutError, read_send_timeout
+from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
-from sybline.jobs.producers import Producer, ProducerPool
+from sybline.client.job_producers import Producer, ProducerPool
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
 from sybline.jobs.support import (
     UnsupportedBrokerError,

@@ -12,8 +12,8 @@ from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
 
 from sybline.amqp_codec.extensions import PING_CAPABILITY
-from sybline.jobs import failover
-from sybline.jobs.failover import Send, SendTimeoutError, SilenceWatch, current_send
+from sybline.client import job_failover
+from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send
 
 T = TypeVar("T")
 CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.
@@ -32,15 +32,15 @@ def connect(members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
     def attempt(at: int, limit_s: float) -> T:
         chosen = copy(members[at])
         if chosen.stack_timeout == chosen.DEFAULT_STACK_TIMEOUT:
-            chosen.stack_timeout = CONNECT_S if send.connect_timeouts < failover.SPARE_CONNECTS else _LAST_CONNECT_S
-        chosen.stack_timeout, chosen.connection_attempts = failover.shortest(chosen.stack_timeout, limit_s), 1
+            chosen.stack_timeout = CONNECT_S if send.connect_timeouts < job_failover.SPARE_CONNECTS else _LAST_CONNECT_S
+        chosen.stack_timeout, chosen.connection_attempts = job_failover.shortest(chosen.stack_timeout, limit_s), 1
         chosen.client_properties = {**(chosen.client_properties or {}), PING_CAPABILITY: True}
         try:
             return open_with(chosen)
         except AMQPConnectorStackTimeout as error:
             raise TimeoutError(str(error)) from error
 
-    try_all = partial(failover.connect_to_any, send, list(map(_address, members)), attempt, _ERRORS)
+    try_all = partial(job_failover.connect_to_any, send, list(map(_address, members)), attempt, _ERRORS)
     for _ in range(members[-1].connection_attempts - 1):  # pika too takes these two from the last member.
         try:
             return try_all()
@@ -63,7 +63,7 @@ class ConnectionWatch:
         self._received, self._unwritten = inner.bytes_received, 0
         inner.add_on_connection_blocked_callback(partial(self._set_blocked, True))
         inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))
-        inner.ioloop.call_later(failover.SENDER_TICK_S, self._tick)
+        inner.ioloop.call_later(job_failover.SENDER_TICK_S, self._tick)
 
     def _set_blocked(self, is_blocked: bool, *_: Any) -> None:
         self._watch.is_blocked = is_blocked
@@ -83,11 +83,11 @@ class ConnectionWatch:
             self._watch.on_frame()
         self._received, self._unwritten = inner.bytes_received, unwritten
         try:
-            self._watch.check(failover.SENDER_TICK_S, current_send.get())
+            self._watch.check(job_failover.SENDER_TICK_S, current_send.get())
         except (ConnectionError, SendTimeoutError) as error:
             inner._terminate_stream(StreamLostError(str(error)))
         else:
-            inner.ioloop.call_later(failover.SENDER_TICK_S, self._tick)
+            inner.ioloop.call_later(job_failover.SENDER_TICK_S, self._tick)
 
 
 def watch_of(connection: Any) -> ConnectionWatch:

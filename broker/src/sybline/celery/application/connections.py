@@ -15,8 +15,8 @@ from kombu.utils.url import parse_url
 from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.forks import release_descriptor
-from sybline.jobs import failover
-from sybline.jobs.failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+from sybline.client import job_failover
+from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
 
 
 class _MarkedOptions(dict[str, Any]):
@@ -31,14 +31,14 @@ class _MarkedOptions(dict[str, Any]):
 
 def mark(connection: Any) -> Any:
     """Have a new kombu connection and its clones watched, and return it."""
-    failover.read_send_timeout(connection.transport_options.get("send_timeout"))
+    job_failover.read_send_timeout(connection.transport_options.get("send_timeout"))
     connection.transport_options = _MarkedOptions(connection.transport_options)
     return connection
 
 
 def new_send(transport_options: dict[str, Any], *, continues_job: bool = False) -> Send:
     """Return a send whose deadline counts from now."""
-    return Send(failover.read_send_timeout(transport_options.get("send_timeout")), continues_job=continues_job)
+    return Send(job_failover.read_send_timeout(transport_options.get("send_timeout")), continues_job=continues_job)
 
 
 @contextmanager
@@ -76,7 +76,7 @@ def establish(original: Callable[[], Any], client: Any, *_: Any) -> Any:
             transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s)
         return original()
 
-    return failover.connect_to_any(
+    return job_failover.connect_to_any(
         current_send.get() or Send(), addresses, connect, client.recoverable_connection_errors
     )
 
@@ -171,7 +171,7 @@ class WatchedConnection(Extension):
 
     def _wait(self, left_s: float, send: Send | None) -> None:
         while left_s > 0:
-            waited_s = min(left_s, failover.WORKER_TICK_S if send is None else failover.SENDER_TICK_S)
+            waited_s = min(left_s, job_failover.WORKER_TICK_S if send is None else job_failover.SENDER_TICK_S)
             began_s, frames = monotonic(), self.bytes_recv
             try:
                 if self._read_frame(waited_s):
@@ -204,12 +204,12 @@ class WatchedConnection(Extension):
 
         def tick() -> None:
             if self.connected and self.sock.fileno() in loop.readers:
-                self._loop_timer = loop.call_later(failover.WORKER_TICK_S, tick)
-                self._check(self.watch.check, failover.WORKER_TICK_S, None)
+                self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
+                self._check(self.watch.check, job_failover.WORKER_TICK_S, None)
 
         if self._loop_timer is not None:
             self._loop_timer.cancel()
-        self._loop_timer = loop.call_later(failover.WORKER_TICK_S, tick)
+        self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
 
     def collect(self) -> None:
         if self.connected:
@@ -223,7 +223,7 @@ class WatchedConnection(Extension):
 def write_in_time(connection: WatchedConnection, write: Callable[..., object], own_s: float | None) -> None:
     """Call py-amqp's publish with a timeout, because the socket of a silent member fills up."""
     send, watch = current_send.get() or Send(), connection.watch
-    limit_s = min(send.remaining_s(), math.inf if watch.is_blocked else failover.RESPONSE_S)
+    limit_s = min(send.remaining_s(), math.inf if watch.is_blocked else job_failover.RESPONSE_S)
     timeout_s = shortest(own_s, limit_s)
     try:
         write(timeout=timeout_s)

@@ -16,10 +16,10 @@ from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.task_headers import with_resend_key
 from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
 from sybline.celery.mixins import extend
-from sybline.jobs.failover import avoid
-from sybline.jobs.producers import Producer, ProducerPool
+from sybline.client.job_failover import avoid
+from sybline.client.job_producers import Producer, ProducerPool
 
-UNCONFIRMED_MAX: Final = 200  # It is within RESEND_WINDOW.
+UNCONFIRMED_MAX: Final = 200  # It is within limits.AMQP_RESEND_WINDOW.
 UNCONFIRMED_BYTES_MAX: Final = 4 << 20
 
 

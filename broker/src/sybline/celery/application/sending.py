@@ -27,7 +27,7 @@ from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
-from sybline.jobs.producers import ProducerPool
+from sybline.client.job_producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 _PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]

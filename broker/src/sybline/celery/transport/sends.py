@@ -18,8 +18,8 @@ from sybline.client.frame import Skipped
 from sybline.client.loop_thread import supervisor
 from sybline.client.publish_stream import timed_out
 from sybline.client.resending import Resender
-from sybline.jobs import failover
-from sybline.jobs.failover import current_send
+from sybline.client import job_failover
+from sybline.client.job_failover import current_send
 from sybline.util.tasks import ignore
 
 
@@ -29,7 +29,7 @@ def supervised(client: BlockingBroker) -> Iterator[None]:
     if (send := current_send.get()) is None:
         yield
         return
-    limit_s = send.limit_s(failover.SENDER_SILENCE_S)
+    limit_s = send.limit_s(job_failover.SENDER_SILENCE_S)
     probe_at_s = monotonic() + limit_s / 3
 
     def supervise() -> float:
@@ -37,7 +37,7 @@ def supervised(client: BlockingBroker) -> Iterator[None]:
         if monotonic() >= probe_at_s:
             probe_at_s = monotonic() + limit_s
             client._loop.start(partial(_probe_all, client._async_broker._connection, limit_s * 2 / 3), ignore)
-        return min(send.remaining_s(), failover.SENDER_TICK_S)
+        return min(send.remaining_s(), job_failover.SENDER_TICK_S)
 
     send.remaining_s()
     token = supervisor.set(supervise)

@@ -22,7 +22,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.broker import Broker
 from sybline.client.errors import AuthenticationError, BrokerError, UnavailableError
 from sybline.client.http2 import Http2Channel
-from sybline.jobs.failover import Send, SendTimeoutError, current_send, shortest
+from sybline.client.job_failover import Send, SendTimeoutError, current_send, shortest
 
 # For so long after a call has timed out, further ones first send a short ping, and fail if that does. Celery's default
 # retries end within this time, so they do not multiply the timeout. A longer retry policy gets further full attempts.

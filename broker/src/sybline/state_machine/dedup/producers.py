@@ -11,7 +11,6 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.amqp_codec.sequences import RESEND_WINDOW
 from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.commands import EnqueueFrame, EnqueueNumbered, EnqueuePart
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
@@ -88,7 +87,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         if isinstance(reply, PartlyEnqueued):
             outcomes = enumerate(message_outcomes(frame.runs, reply), frame.after + 1)
             refused = [*refused, *((number, each) for number, each in outcomes if each is not None)]
-        refused = [each for each in refused if each[0] > frame.sequence - RESEND_WINDOW]
+        refused = [each for each in refused if each[0] > frame.sequence - limits.AMQP_RESEND_WINDOW]
         self._put(name, ProducerRow(frame.sequence, now_ms, refused))
 
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
@@ -152,7 +151,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
 def _reply_to_resend(row: ProducerRow, frame: EnqueueNumbered) -> Resent | Rejected:
     refused = {number: each for number, each in row.refused if number > frame.after and isinstance(each, Rejected)}
-    if frame.after < row.sequence - RESEND_WINDOW or _GAP in refused.values():
+    if frame.after < row.sequence - limits.AMQP_RESEND_WINDOW or _GAP in refused.values():
         return Rejected(Reason.FRAME_MISSING, values=(row.sequence, frame.after))
     return Resent(tuple(map(refused.get, range(frame.after + 1, min(row.sequence, frame.sequence) + 1))))
 

@@ -95,7 +95,7 @@ def connect_to_any(
         send.connect_timeouts = 0
         try:
             return _try_each(send, addresses, connect, errors)
-        except (TimeoutError, *errors) as error:
+        except errors as error:
             log.warning("A job cannot continue until the broker is back: %r", error)
             sleep(min(_RECONNECT_PAUSE_S, send.remaining_s()))
     return _try_each(send, addresses, connect, errors)
