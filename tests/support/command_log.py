@@ -60,6 +60,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     EnqueueFrame,
     EnqueueMigrated,
+    EnqueueNumbered,
     EnqueuePart,
     EnqueueRun,
     Expressions,
@@ -225,6 +226,10 @@ class CommandLog:
             return ResumeExpiry(self._callers[0]) if machine.is_expiry_suspended else SuspendExpiry()
         if machine.version >= ChangeBatch.since and isinstance(command, BatchedChange) and len(self.log) % 4 == 0:
             return ChangeBatch(command.caller, (command,))
+        if type(command) is EnqueueFrame and machine.version >= EnqueueNumbered.since and len(self.log) % 5 == 1:
+            after, count = len(self.log) // 20, sum(run.count for run in command.runs)  # With resends and gaps.
+            numbered = structs.replace(command, producer=b"amqp", after=after, sequence=after + count)
+            return EnqueueNumbered(*structs.astuple(numbered))
         if machine.version < 4 or len(self.log) % 5:
             return command
         if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMigrated.since and len(self.log) % 2:

@@ -344,6 +344,7 @@ def small_commands_in_a_large_cluster(log, size):
             single,
             c.EnqueueFrame(root, ("a.b",), single.runs, b"x", exchanges=(names[0],)),
             c.EnqueueMigrated(root, ("a.b",), single.runs, b"x", exchanges=(names[0],), queue="q"),
+            c.EnqueueNumbered(root, ("q",), single.runs, b"x", producer=b"n", sequence=1),
             c.EnqueuePart(root, ("q",), single.runs, b"x", producer=b"p", sequence=1, part_of=2),
             c.Renew(connection, names[-1], 1_000),
             c.RenewAll(process, connection.consumer, connection.consumer, 1_000),

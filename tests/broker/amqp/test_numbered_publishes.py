@@ -1,4 +1,4 @@
-"""The header with which any AMQP client can resend a message without storing a copy (T-14), and pings."""
+"""The header with which any AMQP client can resend a message without storing a copy (T-15), and pings."""
 
 from typing import Any
 

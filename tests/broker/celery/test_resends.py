@@ -11,6 +11,7 @@ import pytest
 from amqp.exceptions import MessageNacked
 from celery import chord, group
 from celery.app.task import Context
+from dramatiq import Middleware
 from kombu import Producer
 from kombu.exceptions import OperationalError
 
@@ -66,6 +67,21 @@ async def test_dramatiq_gets_a_new_answer_once_it_has_declared_a_missing_queue()
         scene.app.channel.queue_delete(QUEUE)
         scene.send(2)
         assert scene.stored == 1
+
+    await run_sender(program, "dramatiq")
+
+
+async def test_hook_of_dramatiq_may_publish_on_the_channel_of_the_job() -> None:
+    class Audit(Middleware):
+        def before_enqueue(self, broker, *_) -> None:
+            broker.channel.basic_publish("", QUEUE, b"audit")
+
+        after_enqueue = before_enqueue
+
+    def program(scene: Scene) -> None:
+        scene.app.add_middleware(Audit())
+        scene.send(1)
+        assert scene.stored == 3
 
     await run_sender(program, "dramatiq")
 

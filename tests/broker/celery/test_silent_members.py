@@ -12,8 +12,8 @@ from kombu.asynchronous import Hub
 from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
-from sybline.dramatiq import SyblineBroker, connections
 from sybline.client import job_failover
+from sybline.dramatiq import SyblineBroker, connections
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.celery_apps import new_app
 from tests.support.senders import KINDS, QUEUE, Scene, run_sender
@@ -139,12 +139,14 @@ async def test_connection_that_only_writes_results_leaves_a_silent_member() -> N
     await run_sender(program)
 
 
-def seconds_until_left(watch: job_failover.SilenceWatch, send: job_failover.Send | None, *, has_pongs: bool = False) -> int:
-    for second in range(1, 100):
+def seconds_until_left(
+    watch: job_failover.SilenceWatch, send: job_failover.Send | None, *, has_pongs: bool = False
+) -> float:
+    for tick in range(1, 400):
         try:
-            watch.check(1.0, send)
+            watch.check(0.25, send)
         except ConnectionError:
-            return second
+            return tick / 4
         if has_pongs:
             watch.on_frame()
     return 0
@@ -152,8 +154,9 @@ def seconds_until_left(watch: job_failover.SilenceWatch, send: job_failover.Send
 
 def test_limits_are_those_of_the_manual(monkeypatch) -> None:
     monkeypatch.setattr(job_failover, "_left_at_s", {})
+    older = job_failover.SilenceWatch("a", None)
     first, pooled, worker, cut_off = (job_failover.SilenceWatch(name, lambda: None) for name in "aaab")
-    assert [seconds_until_left(each, job_failover.Send()) for each in (first, pooled)] == [6, 1]
+    assert [seconds_until_left(each, job_failover.Send()) for each in (first, pooled, older)] == [6, 1, 10]
     assert seconds_until_left(cut_off, job_failover.Send(), has_pongs=True) == 10
     worker.check(3600.0, None)  # Its own process was stopped.
     assert seconds_until_left(worker, None) == 14

@@ -66,7 +66,7 @@ class PendingPublish(Struct, gc=False):
     delivery_options: DeliveryOptions
     body: bytes
     held_bytes: int  # The memory that it takes.
-    producer: bytes = b""  # With its number, if the client has sent those (T-14).
+    producer: bytes = b""  # With its number, if the client has sent those (T-15).
     sequence: int = 0
 
 

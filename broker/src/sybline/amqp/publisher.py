@@ -2,7 +2,7 @@
 
 One batch is in flight at a time, and all that arrives meanwhile forms the next one. That keeps the order without a
 replicated producer sequence number. A message with an unknown outcome is never nacked: the connection closes instead.
-A client that numbers its messages can then send them again without storing a copy (T-14).
+A client that numbers its messages can then send them again without storing a copy (T-15).
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The header with which a publisher numbers its messages, so that a resent one is stored once (T-14).
+"""The header with which a publisher numbers its messages, so that a resent one is stored once (T-15).
 
 It has a fixed size and is the last of its table, so a member removes it without parsing the table a second time.
 """

@@ -153,7 +153,7 @@ class SilenceWatch:
         self._silent_s += waited_s
         self._unanswered_s = 0.0 if send is None or self.is_blocked else self._unanswered_s + waited_s
         is_repeated = send is not None and not self.is_blocked and left_at_s(self.address) > self._heard_at_s
-        if is_repeated and self._silent_s >= REPEATED_SILENCE_S:
+        if is_repeated and self._pinged_at_s is not None and self._silent_s >= REPEATED_SILENCE_S:
             raise ConnectionError(f"the broker at {self.address} is still silent")
         limit_s = WORKER_SILENCE_S if send is None else send.limit_s(SENDER_SILENCE_S)
         if self._pinged_at_s is not None and self._silent_s >= limit_s:

@@ -3,7 +3,8 @@
 import logging
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -27,6 +28,8 @@ from sybline.amqp_codec.properties import (
     UNIQUE_UNTIL_HEADER,
 )
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
+from sybline.client.job_producers import Producer, ProducerPool
 from sybline.dramatiq.connections import ConnectionWatch, connect, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (
@@ -37,10 +40,8 @@ from sybline.dramatiq.headers import (
     running_message,
 )
 from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
-from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
-from sybline.client.job_producers import Producer, ProducerPool
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
 from sybline.jobs.support import (
     UnsupportedBrokerError,
@@ -180,14 +181,13 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             del message.options["traceback"]
         key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
         delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
-        token = _publish.set(_Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None))
+        publish = _Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
         try:
-            with Send(self._send_timeout_s, continues_job=continues_running_job(message)):
+            with _publishing(publish), Send(self._send_timeout_s, continues_job=continues_running_job(message)):
                 return super().enqueue(message)  # With the delay, it would use its delay queue.
         except SendTimeoutError as error:
             raise ConnectionClosed(error) from None
         finally:
-            _publish.reset(token)
             self._producers.release(producer)
 
     def _stores_result(self, message: Any) -> bool:
@@ -201,17 +201,20 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         elif signal == "worker_boot":
             for name in sorted(self._limits.by_queue.keys() - self.get_declared_queues()):
                 log.warning("SyblineBroker has limits for the queue %s, but no actor uses it", name)
-        super().emit_before(signal, *args, **kwargs)
+        with _publishing(None):  # A hook may publish on the same channel, and must not take the job's number.
+            super().emit_before(signal, *args, **kwargs)
 
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
         if signal == "enqueue" and (publish := _publish.get()) is not None:
-            super().emit_after(signal, args[0], publish.delay_ms)
+            with _publishing(None):
+                super().emit_after(signal, args[0], publish.delay_ms)
             if publish.is_duplicate:
                 self._record_as_skipped(args[0])
             return
         if signal in ("process_message", "skip_message") and kwargs.get("exception") is None:
             self._free_key_before_result(args[0])
-        super().emit_after(signal, *args, **kwargs)
+        with _publishing(None):
+            super().emit_after(signal, *args, **kwargs)
 
     def _record_as_skipped(self, message: Any) -> None:
         """Report a duplicate to django-dramatiq. To other middleware, this hook ends the running job."""
@@ -283,6 +286,15 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             self._limits.note_deployed(queue)
 
 
+@contextmanager
+def _publishing(publish: _Publish | None) -> Iterator[None]:
+    token = _publish.set(publish)
+    try:
+        yield
+    finally:
+        _publish.reset(token)
+
+
 def _publish_with_headers(
     basic_publish: Callable[..., None],
     capabilities: dict[str, bool],
@@ -304,6 +316,7 @@ def _publish_with_headers(
         options["properties"].headers = {**(options["properties"].headers or {}), SEQUENCE_HEADER: publish.number}
     try:
         basic_publish(*values, **options)
+        publish.number = ""
     except AMQPConnectionError:
         publish.may_have_copy |= not publish.number
         raise

@@ -161,7 +161,7 @@ class PartEnqueued(Reply, frozen=True, tag=9):
 
 
 class Resent(Reply, frozen=True, tag=14):
-    """The batch was not stored, because its first messages have been applied before (T-14)."""
+    """The batch was not stored, because its first messages have been applied before (T-15)."""
 
     outcomes: tuple[Rejected | None, ...]  # Of those messages. None means stored.
     since = NUMBERED_PUBLISHES

@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.connections import as_kombu_error, close_in_time, new_send
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.pipeline import Pipeline, serialize
+from sybline.celery.application.pipeline import Pipeline, can_pipeline, serialize
 from sybline.celery.application.task_headers import sent_chord
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.links import AmqpLink, link_of
@@ -35,10 +35,8 @@ class OpenBatch:
         self._process = os.getpid()
         self._open: dict[int, OutgoingTask] = {}
         self._unrevoked: deque[OutgoingTask] = deque()
-        self._is_amqp = isinstance(link_of(producer.connection), AmqpLink)
-        self._has_confirms = (
-            bool(producer.connection.transport_options.get("confirm_publish", True)) or not self._is_amqp
-        )
+        self._is_pipelined = can_pipeline(producer.connection)
+        self._has_confirms = self._is_pipelined or not isinstance(link_of(producer.connection), AmqpLink)
         self.error: BaseException | None = None
 
     def add(self, task: OutgoingTask, send_alone: Callable[[], None]) -> None:
@@ -65,7 +63,7 @@ class OpenBatch:
     def _can_pipeline(self, task: OutgoingTask) -> bool:
         if any(task.call.get(name) not in (None, self.producer) for name in ("producer", "publisher", "connection")):
             return False
-        return self._is_amqp and self._has_confirms
+        return self._is_pipelined
 
     def _prepare(self, task: OutgoingTask) -> None:
         serialize(task)

@@ -14,8 +14,8 @@ from kombu.utils.url import parse_url
 
 from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
-from sybline.client.forks import release_descriptor
 from sybline.client import job_failover
+from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
 
 

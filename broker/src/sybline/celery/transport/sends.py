@@ -10,16 +10,16 @@ from typing import Any
 import grpc
 
 from sybline.celery.send_hook import unanswered_attempts
+from sybline.client import job_failover
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking import BlockingBroker
 from sybline.client.connection import Connection
 from sybline.client.errors import ClosedError, PublishError, UnavailableError, read_reason
 from sybline.client.frame import Skipped
+from sybline.client.job_failover import current_send
 from sybline.client.loop_thread import supervisor
 from sybline.client.publish_stream import timed_out
 from sybline.client.resending import Resender
-from sybline.client import job_failover
-from sybline.client.job_failover import current_send
 from sybline.util.tasks import ignore
 
 

@@ -125,7 +125,7 @@ class EnqueueMigrated(EnqueueFrame, frozen=True, tag=150):
 
 
 class EnqueueNumbered(EnqueueFrame, frozen=True, tag=151):
-    """Publish the messages of an AMQP producer with the numbers in (after, sequence] (T-14).
+    """Publish the messages of an AMQP producer with the numbers in (after, sequence] (T-15).
 
     A member chooses the bounds of these batches, so a resend has other ones. Outcomes are therefore kept by message.
     """

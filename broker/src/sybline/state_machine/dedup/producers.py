@@ -3,7 +3,7 @@
 Each frame carries an increasing sequence number and that of its predecessor, so only a producer's latest number must be
 stored. A frame whose predecessor is missing is rejected, to preserve order when the predecessor is resent.
 
-AMQP producers number each message instead, and their rows have the outcomes of single messages (T-14).
+AMQP producers number each message instead, and their rows have the outcomes of single messages (T-15).
 """
 
 from typing import Final
