@@ -14,7 +14,8 @@ PINNED = {
     "BlockingMessage BlockingPublisher Broker BrokerError Closed ClosedError Confirmation Consumer "
     "DeadLetter Death ExchangeInfo Headers LoginRefused Message NotAllStored NotStored "
     "PermissionDeniedError PublishError PublishKeywords QueueFacts QueueInfo RequestTimeoutError "
-    "SendingPublisher Skipped TokenExpiredError Unavailable UnavailableError connect",
+    "SendingPublisher Skipped TokenExpiredError Unavailable UnavailableError connect "
+    "HistoryFilter JobChange JobCounts JobFilter JobHistory JobInfo JobRun StoredJob",
     "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
     "sybline.celery.beat": "Scheduler",
     "sybline.celery.transport": "Transport",

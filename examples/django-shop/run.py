@@ -74,5 +74,5 @@ with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as data, ExitSta
     print(f"Open {broker['console']} as {login.username}, with the password {unquote(login.password)}", flush=True)
     print(f"Look at the page Jobs. The workers' logs are in {data}. Ctrl-C removes everything.")
     print(f"To make one task slow, one fail and one hang, run: touch {settings.INCIDENT}", flush=True)
-    print(f"Then list and retry one merchant's failed tasks at {serve_pages()}/merchants/megastore/failed/", flush=True)
+    print(f"Then list and retry one merchant's failed tasks at {serve_pages()}/merchants/bakery/failed/", flush=True)
     place_orders()

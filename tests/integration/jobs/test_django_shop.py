@@ -54,11 +54,15 @@ async def test_shop_drops_duplicate_reports_and_its_incident_is_found_in_the_con
 
 
 async def retry_failed_tasks(url: str) -> None:
+    async def has_failures() -> int:
+        await page.goto(url)
+        return await page.get_by_role("row").count()
+
     async with chromium() as browser:
         page = await open_page(browser, url)
-        await page.goto(url.replace("megastore", "nobody"))
+        await page.goto(url.replace("bakery", "nobody"))
         await expect(page.get_by_text("There are none.")).to_be_visible()
-        await page.goto(url)
+        await wait_until(has_failures, what="an invoice of the bakery fails", poll_s=0.5)
         await expect(page.get_by_role("row").nth(1)).to_contain_text(re.compile(r"send_invoice\(\d+\).*Error"))
         await page.get_by_role("button", name="Retry all").click()
         await expect(page.get_by_role("status")).to_have_text(re.compile(r"Retried [1-9]\d*\.$"))

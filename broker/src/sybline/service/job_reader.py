@@ -20,6 +20,7 @@ def _any_of(names: Iterable[str]) -> bytes:
 _RETRY: Final = re.compile(_any_of(each.lstrip("_") for each in list_fields("retries")) + rb'(?!I\0\0\0\0|": ?0)')
 # A time that is not null: in AMQP's form, in protobuf or in JSON.
 _ANY_ETA: Final = re.compile(_any_of(list_fields("eta")) + rb'(?:S\0|[lL]\0|\x12.[0-9]|": ?["0-9])', re.DOTALL)
+_ETA_KEYS: Final = [b'"%b"' % each.encode() for each in list_fields("eta")]  # In a long body, these are found faster.
 # Most jobs are Celery's, so their names take a shortcut. _TASK ends with the length of a short name.
 _NAME, _ETA, _EXPIRES = (with_length_prefix(each.encode(), 1) for each in (CELERY.name, CELERY.eta, CELERY.expires))
 _TASK: Final = re.compile(rb"%b(?:S\0\0\0|(?<=\x0a%b)\x12)[\x01-\x7f]" % (_NAME, _NAME))
@@ -47,7 +48,8 @@ class FrameworkJobReader:
         return content.job(), content.eta_ms(), content.expires_ms()
 
     def may_have_eta(self, bodies: memoryview, headers: bytes) -> bool:
-        return bool(_ANY_ETA.search(headers) or (bodies and bodies[0] == _JSON_START and _ANY_ETA.search(bodies)))
+        has_key = bodies and bodies[0] == _JSON_START and any(map(bytes(bodies).__contains__, _ETA_KEYS))
+        return bool(_ANY_ETA.search(headers) or (has_key and _ANY_ETA.search(bodies)))
 
     def may_have_retries(self, command: Enqueue) -> bool:
         for headers in command.headers.sets if isinstance(command, EnqueueFrame) else ():

@@ -26,7 +26,7 @@ def decide_mark_held(state: State, meta: Meta, command: MarkHeld) -> Decision:
         for span, wait_ms in held:
             queue.end_lease(span)  # This gives it a range of its own, since a range is judged by its first message.
             queue.lease(queue.holdings[caller.consumer], span)
-            isolation.ensure_suspects(queue).hold(span, state.now_ms + wait_ms)
+            isolation.ensure_suspects(queue).hold(span.key, state.now_ms + wait_ms)
         return Done()
 
     return change if held else Done(changed=False)

@@ -66,7 +66,7 @@ def release_leases(state: State, consumer: bytes, *, counted: bool, budget: int)
 def _release_suspects(state: State, queue: Queue, consumer: bytes, budget: int) -> int:
     """End a lost consumer's running leases, and return the work done. Only a worker's sole one has failed (N-11)."""
     holding = queue.holdings[consumer]
-    keys = [key for key in holding.sorted_keys() if not workers.is_held(state, queue, key)]
+    keys = workers.without_held(state, queue, holding.sorted_keys())
     was_alone = bool(keys) and isolation.note_lost_consumer(state, consumer)
     used, together = 0, holding.messages - (len(holding.deadlines) - len(keys))  # A held range has one message.
     batch_max = _max_redelivery_batch(state, queue, together)
@@ -139,7 +139,8 @@ def _fail_unacked(
         span = queue.leased.at(key)
         assert span is not None
         used += _limit_to_budget(state, queue, span, budget - used) if together == 1 else 1
-        is_blameless = workers.is_held(state, queue, key) or member_losses.was_not_renewed(state, queue, span)
+        is_held = not workers.without_held(state, queue, (key,))
+        is_blameless = is_held or member_losses.was_not_renewed(state, queue, span)
         queue.end_lease(span)
         span.holder = former
         batch_max = _max_redelivery_batch(state, queue, together)

@@ -67,16 +67,17 @@ def list_leases(state: State, sessions: Iterable[Session]) -> list[tuple[Queue, 
     ]
 
 
-def is_held(state: State, queue: Queue, key: int) -> bool:
-    """Return whether a leased message waits in its worker for its ETA."""
-    return queue.suspects is not None and queue.suspects.eta_ms(key) > state.now_ms
+def without_held(state: State, queue: Queue, keys: Iterable[int]) -> list[int]:
+    """Return the keys of leased ranges, except those that wait in their worker for an ETA."""
+    eta_of, now_ms = (queue.suspects.etas_ms if queue.suspects else {}).get, state.now_ms
+    return [key for key in keys if eta_of(key, 0) <= now_ms]
 
 
 def read_running(state: State, queue: Queue, key: int) -> Running:
     """Describe the leased range at a key, which is not held."""
     span, suspects = queue.leased.at(key), queue.suspects
     assert span is not None
-    age_ms = state.now_ms - max(span.since_ms, suspects.eta_ms(key) if suspects else 0)
+    age_ms = state.now_ms - max(span.since_ms, suspects.etas_ms.get(key, 0) if suspects else 0)
     limit, probation_ms = (suspects.limit_of(key), suspects.probation_ms(key)) if suspects else (None, PROBATION_MS)
     return Running(span.count, age_ms, limit, age_ms >= probation_ms and state.version >= versions.PROBATION)
 
@@ -84,6 +85,5 @@ def read_running(state: State, queue: Queue, key: int) -> Running:
 def list_running(state: State, leases: Iterable[tuple[Queue, ConsumerLeases]]) -> Iterator[Running]:
     """Yield the ranges among leases that may be running. The order differs between members."""
     for queue, holding in leases:
-        for key in holding.deadlines:
-            if not is_held(state, queue, key):
-                yield read_running(state, queue, key)
+        for key in without_held(state, queue, holding.deadlines):
+            yield read_running(state, queue, key)

@@ -14,7 +14,7 @@ PROBATION_MS: Final = 10_000  # A worker that survives a suspect for this long i
 class Suspects:
     """By sort key. Neighbours in any list of the queue that share a range also share their row here."""
 
-    __slots__ = ("held", "limited", "lost_once")
+    __slots__ = ("_etas_ms", "held", "limited", "lost_once")
 
     def __init__(self, owner: Paged) -> None:
         """Start empty. `owner`'s checkpoint page references this object's pages."""
@@ -22,6 +22,7 @@ class Suspects:
         # `failures` has the number of suspects that a worker may have with this one, `deadline_ms` a longer probation.
         self.limited = RangeSet(owner)
         self.held = RangeSet(owner)  # Leased jobs that cannot be suspected before their ETA, which is `deadline_ms`.
+        self._etas_ms: dict[int, int] | None = None
 
     @property
     def tables(self) -> tuple[RangeSet, ...]:
@@ -51,10 +52,12 @@ class Suspects:
         row = self.limited.at(key)
         return (0 if row is None else row.deadline_ms) or PROBATION_MS
 
-    def eta_ms(self, key: int) -> int:
-        """Return the log time until which a worker merely holds a leased message, or 0."""
-        row = self.held.at(key)
-        return 0 if row is None else row.deadline_ms
+    @property
+    def etas_ms(self) -> dict[int, int]:
+        """An index of `held`, whose rows have one message each. One lease command may look up thousands."""
+        if self._etas_ms is None:
+            self._etas_ms = {row.key: row.deadline_ms for row in self.held}
+        return self._etas_ms
 
     def put(self, span: MessageRange, limit: int | None, now_ms: int, probation_ms: int) -> None:
         """Note a loss of messages, and their new limit unless it is their first."""
@@ -63,10 +66,11 @@ class Suspects:
         row = MessageRange(span.key, span.count, 0, 0, limit or 0, deadline_ms=longer_ms, since_ms=now_ms)
         (self.lost_once if limit is None else self.limited).add(row)
 
-    def hold(self, span: MessageRange, eta_ms: int) -> None:
-        """Note that messages are not due yet. So they have not caused their earlier losses either."""
-        self.forget(span.key, span.end)
-        self.held.add(MessageRange(span.key, span.count, 0, 0, deadline_ms=eta_ms))
+    def hold(self, key: int, eta_ms: int) -> None:
+        """Note that a message is not due yet. So it has not caused its earlier losses either."""
+        self.forget(key, key + 1)
+        self.etas_ms[key] = eta_ms
+        self.held.add(MessageRange(key, 1, 0, 0, deadline_ms=eta_ms))
 
     def forget(self, start: int, end: int, only: RangeSet | None = None) -> None:
         """Remove the rows in [start, end), from all tables or from one."""
@@ -76,6 +80,7 @@ class Suspects:
                 key, row = table.range_or_gap_at(key, end)
                 if row is not None:
                     table.remove(row)
+                    self.etas_ms.pop(row.key, None)
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove the rows outside these ascending [start, end) ranges."""
