@@ -1,6 +1,7 @@
 """Programs list, count, redrive and delete jobs, and read their history (docs/finding-jobs.md)."""
 
 import asyncio
+import pickle
 from datetime import datetime, timedelta
 
 import pytest
@@ -42,6 +43,22 @@ async def test_both_clients_list_and_count_the_jobs_of_one_tenant(api, failed):
     assert await failed.count_jobs("shop-dlq", until=jobs[0].at - timedelta(seconds=1)) == 0
 
 
+async def test_failed_jobs_are_found_by_the_name_of_their_own_queue(failed):
+    jobs = [each async for each in failed.jobs("shop", job_state="failed")]
+    assert pickle.loads(pickle.dumps(jobs)) == jobs
+    assert len(jobs) == await failed.count_jobs("shop", job_state="failed") == 12
+    assert (await failed.count_jobs_by("shop", "job", job_state="failed")).values == {"shop.mail": 12}
+    assert (await failed.delete_jobs("shop", job_state="failed", headers={"id": 3})).changed == 1
+    with pytest.raises(sybline.BrokerError, match="its jobs have run in shop"):
+        await failed.job_history("shop-dlq")
+
+
+async def test_tenant_may_be_a_number(broker):
+    for group in "01":
+        await broker.publish("q", b"job", group=group)
+    assert await broker.count_jobs("q", group=0) == 1
+
+
 async def test_count_of_too_many_values_is_bounded_and_says_so(failed):
     counts = await failed.count_jobs_by("shop-dlq", "header:id")
     assert (len(counts.values), counts.uncounted) == (5, 7)
@@ -68,7 +85,7 @@ async def test_empty_or_unknown_condition_changes_nothing(api, failed, method):
         await change("shop-dlq", limit=1)
     naive = datetime.fromisoformat("2030-01-31T08:00")
     invalid = {
-        "group": [None, "", 7],
+        "group": [None, "", False],
         "tenant": ["acme"],
         "headers": [None, {}, {"id": None}],
         "states": [[], "ready", ["lost"]],

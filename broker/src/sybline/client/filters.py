@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal, TypedDict
+from uuid import UUID
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.clock import SystemClock
@@ -37,7 +38,7 @@ class HistoryFilter(TypedDict, total=False):
 
     job: str
     job_id: str
-    group: str
+    group: str | int | UUID
     error: str
     error_type: str
     cause: str
@@ -49,7 +50,7 @@ class JobFilter(HistoryFilter, total=False):
     """The conditions for the jobs in a queue: those of `HistoryFilter`, and these.
 
     Attributes:
-        job_state: The state of the job. Failed jobs are in the dead-letter queue.
+        job_state: The state of the job. "failed" without `states` reads the queue's own dead-letter queue.
         states: Any of these states of its message, such as "ready" or "blocked".
         reason: Why it was dead-lettered.
         contains: A text in its body, its error or a header.
@@ -62,7 +63,7 @@ class JobFilter(HistoryFilter, total=False):
     states: Sequence[str]
     reason: Literal["delivery_limit", "discarded", "expired", "overflow"]
     contains: str
-    headers: Mapping[str, str]
+    headers: Mapping[str, str | int]
     unique_key: str
     session: str
 
@@ -81,6 +82,8 @@ def build_filter(conditions: Mapping[str, Any], known: Collection[str] = JobFilt
             wanted.states.extend(STATES[each] for each in value)
         elif name == "headers":
             wanted.headers.update(_read_headers(value))
+        elif name == "group" and (type(value) is int or isinstance(value, UUID)):
+            wanted.group = str(value)
         elif not (isinstance(value, str) and value):
             raise ValueError(f"{name} must be a string that is not empty, not {value!r:.50}")
         elif name == "unique_key":
@@ -102,9 +105,9 @@ def build_run_now_filter(
 
 
 def _read_headers(value: object) -> Mapping[str, str]:
-    if not (value and isinstance(value, Mapping) and all(isinstance(each, str) for each in (*value, *value.values()))):
-        raise ValueError(f"headers must map at least one name to a string, not {value!r:.50}")
-    return value
+    if not (value and isinstance(value, Mapping) and all(type(each) in (str, int) for each in value.values())):
+        raise ValueError(f"headers must map at least one name to a string or an integer, not {value!r:.50}")
+    return {name: str(each) for name, each in value.items()}
 
 
 def _read_time_ms(name: str, value: object) -> int:

@@ -74,7 +74,7 @@ async def read_stored_job(call: Calling, queue: str, message: pb.StoredMessage) 
         at=_to_time(message.at_ms) if message.at_ms else None,
         due_at=_to_time(message.ready_at_ms) if message.ready_at_ms else None,
         message_id=message.id,
-        headers=decode_headers(message.headers),
+        headers=dict(decode_headers(message.headers)),
         body=body,
     )
 

@@ -32,6 +32,19 @@ class JobMethods(ABC):
         timeout_s = self._timeout_s(timeout)
         return partial(self._connection.call, timeout_s=timeout_s, rejection=as_members_too_old_error, **options)
 
+    async def _aim_at_dead_letters(self, scan: Scan, timeout: float | None) -> None:
+        """Let a scan read its queue's own dead-letter queue instead, if that has one."""
+        found = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=scan.request.name))).queue
+        options = found.effective_options if found.HasField("effective_options") else found.options
+        if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
+            log.warning("queue %s routes its dead letters elsewhere; name the queue that holds them", found.name)
+        scan.request.name = found.dead_letter_queue or scan.request.name
+
+    async def _aim(self, scan: Scan, timeout: float | None) -> None:
+        """Look for failed jobs where they are. With states, the caller may mean the parked ones of this very queue."""
+        if scan.request.filter.job_state == "failed" and not (scan.request.filter.states or scan.request.cursor):
+            await self._aim_at_dead_letters(scan, timeout)
+
     async def jobs(
         self,
         /,
@@ -44,7 +57,7 @@ class JobMethods(ABC):
         """Iterate over the matching messages of a queue, without leasing them. Later arrivals are left out.
 
         Args:
-            queue: The name of the queue. For failed jobs, name its dead-letter queue.
+            queue: The name of the queue. With `job_state="failed"`, its dead-letter queue is meant.
             newest_first: Begin at the tail of the queue.
             timeout: Seconds for each step of the scan.
             **conditions: See `JobFilter`.
@@ -55,6 +68,7 @@ class JobMethods(ABC):
                 yield job
 
     async def _read_jobs(self, scan: Scan, timeout: float | None) -> list[StoredJob]:
+        await self._aim(scan, timeout)
         page = await scan.step(call := self._calling(timeout))
         return [job for each in page.messages if (job := await read_stored_job(call, scan.request.name, each))]
 
@@ -67,6 +81,7 @@ class JobMethods(ABC):
             **conditions: See `JobFilter`.
         """
         scan = Scan(pb.CountMessagesRequest(name=queue, filter=build_filter(conditions)))
+        await self._aim(scan, timeout)
         return int((await scan.collect(self._calling(timeout))).matched)
 
     async def count_jobs_by(
@@ -81,6 +96,7 @@ class JobMethods(ABC):
             **conditions: See `JobFilter`.
         """
         scan = Scan(pb.CountMessagesRequest(name=queue, filter=build_filter(conditions), by=[field]))
+        await self._aim(scan, timeout)
         counts = Counts([field])
         while not scan.is_over:
             counts.add(await scan.step(self._calling(timeout)))
@@ -111,12 +127,8 @@ class JobMethods(ABC):
             key = IDEMPOTENCY_KEY, secrets.token_hex()
             return await self._calling(keyed_timeout_s(self._timeout_s(timeout)), more=(key,))(method, request)
 
-        scan = Scan(pb.RedriveMatchingRequest(filter=_require_condition(conditions), target=to), _check_limit(limit))
-        found = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=queue))).queue
-        options = found.effective_options if found.HasField("effective_options") else found.options
-        if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
-            log.warning("queue %s routes its dead letters elsewhere; redrive the queue that holds them", queue)
-        scan.request.name = found.dead_letter_queue or queue
+        request = pb.RedriveMatchingRequest(name=queue, filter=_require_condition(conditions), target=to)
+        await self._aim_at_dead_letters(scan := Scan(request, _check_limit(limit)), timeout)
         return await _change(scan, move, "redriven")
 
     async def delete_jobs(
@@ -132,7 +144,7 @@ class JobMethods(ABC):
         """Delete the matching messages of a queue.
 
         Args:
-            queue: The name of the queue. For failed jobs, name its dead-letter queue.
+            queue: The name of the queue. With `job_state="failed"`, its dead-letter queue is meant.
             unacked: Also delete those that a worker has. That does not stop it.
             limit: The most jobs to delete.
             timeout: Seconds for each step of the scan.
@@ -144,7 +156,8 @@ class JobMethods(ABC):
         request = pb.PurgeMatchingRequest(
             name=queue, filter=_require_condition(conditions), leased=unacked, decode=True
         )
-        return await _change(Scan(request, _check_limit(limit)), self._calling(timeout, is_idempotent=False), "deleted")
+        await self._aim(scan := Scan(request, _check_limit(limit)), timeout)
+        return await _change(scan, self._calling(timeout, is_idempotent=False), "deleted")
 
     async def job_info(self, queue: str, job_id: str, *, timeout: float | None = None) -> JobInfo:
         """Return the state, the messages and the attempts of one job. Its dead letters are searched too.
@@ -202,7 +215,9 @@ class JobMethods(ABC):
         )
         found = await Scan(request, _check_limit(limit)).collect(self._calling(timeout))
         if not found.enabled:
-            raise BrokerError(f"queue {queue} has no job history; set its option job_history_ms", "NO_JOB_HISTORY")
+            info = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=queue))).queue
+            advice = f"its jobs have run in {info.dead_letters_of}" if info.dead_letters_of else "set job_history_ms"
+            raise BrokerError(f"queue {queue} has no job history; {advice}", "NO_JOB_HISTORY")
         return JobHistory.from_proto(found)
 
 
