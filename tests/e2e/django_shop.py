@@ -44,6 +44,7 @@ while not os.path.exists("/database/closed"):
 # These stand for other releases of the shop. Each runs the worker's command after one change.
 RELEASE: Final = "import sys; from shop import app\n{}\napp.worker_main(sys.argv[1:])"
 WITHOUT_CONTROL: Final = "app.conf.worker_enable_remote_control = False"
+WITHOUT_LIMITS: Final = "import sybline.celery; sybline.celery.setup(app, queues={})"
 WITH_NEW_TASK: Final = """
 @app.task(name="added", bind=True)
 def added(self):
@@ -65,9 +66,10 @@ class Shop:
         objects = list(yaml.safe_load_all((ROOT / "examples/django-shop/kubernetes/shop.yaml").read_text()))
         specs = {each["kind"]: each["spec"] for each in objects}
         specs["SyblineCluster"]["image"] = EXTRAS["release"]
-        user, names = specs["SyblineUser"], ["shop", "shop/shop"]
+        user = specs["SyblineUser"]
+        names = [*user["celery"], "shop/*"]
         user.update(consume=user.pop("celery"), publish=names, configure=names)
-        worker = _change_release(specs["Deployment"], WITHOUT_CONTROL)
+        worker = _change_release(specs["Deployment"], f"{WITHOUT_CONTROL}\n{WITHOUT_LIMITS}")
         worker["command"] += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
         self.kube.kubectl("apply", "-f", "-", text=yaml.safe_dump_all(objects))
         self._open()
@@ -145,7 +147,11 @@ class Shop:
             assert len(runs) == runs.total(), f"repeated {what}: {[each for each, n in runs.items() if n > 1]}"
         assert charged.keys() == set(orders)
         assert sum("send_invoice" in each for each in tasks) == len(orders)
-        dead = json.loads(self.life.sybline("queues", "show", "shop-dlq", "--output=json"))["counts"]["ready"]
+        shown = [
+            self.life.sybline("queues", "show", f"{name}-dlq", "--output=json")
+            for name in ("shop", "payments", "exports")
+        ]
+        dead = sum(json.loads(each)["counts"]["ready"] for each in shown)
         print(f"{dead} dead letters", flush=True)
         assert not dead
         assert not (missing := _list_missing(due)), f"these occurrences are missing: {missing}"

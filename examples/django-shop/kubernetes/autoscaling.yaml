@@ -13,3 +13,8 @@ spec:
         scalerAddress: sybline-operator-scaler.sybline-system.svc:9090
         queue: shop
         target: "100"  # tasks per worker
+    - type: external
+      metadata:
+        scalerAddress: sybline-operator-scaler.sybline-system.svc:9090
+        queue: payments
+        target: "100"

@@ -8,7 +8,7 @@ spec:
     enabled: true
     drainSeconds: 240  # A stopping member waits this long for running tasks. Keep it equal to the workers' grace period.
 ---
-# The workers add the job defaults and the dead-letter queue shop-dlq.
+# The workers add the job defaults and the dead-letter queue shop-dlq. They declare their other queues themselves.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineQueue
 metadata:
@@ -17,14 +17,14 @@ spec:
   cluster: {name: shop}
   type: classic        # as Celery declares it
 ---
-# The user can neither delete nor purge the queue, and cannot read its dead letters.
+# The user can neither delete nor purge the queues, and cannot read their dead letters.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineUser
 metadata:
   name: shop-worker
 spec:
   cluster: {name: shop}
-  celery: [shop]
+  celery: [shop, payments, exports]
 ---
 apiVersion: apps/v1
 kind: Deployment

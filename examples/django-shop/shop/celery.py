@@ -9,6 +9,13 @@ import sybline.celery
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 
 app = Celery("shop")
-sybline.celery.setup(app, history="7d")
+sybline.celery.setup(
+    app,
+    history="7d",
+    queues={
+        "payments": {"rate_limit": "20/s", "group_max_unacked": 2},  # The provider's limits, overall and by merchant.
+        "exports": {"max_unacked": 1},  # Long tasks must not take all slots.
+    },
+)
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.autodiscover_tasks()

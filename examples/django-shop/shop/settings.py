@@ -5,6 +5,8 @@ import secrets
 import ssl
 from pathlib import Path
 
+from kombu import Queue
+
 INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"]}}
 DATABASES["default"]["OPTIONS"] = {"timeout": 60}  # All processes take turns to write.
@@ -22,6 +24,8 @@ SYBLINE_URL = os.environ.get("SYBLINE_URL")
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
 CELERY_BROKER_TRANSPORT_OPTIONS = {"send_timeout": 20}  # A web request must not wait for the end of an alarm.
 CELERY_TASK_DEFAULT_QUEUE = "shop"
+CELERY_TASK_QUEUES = [Queue(name, routing_key=name) for name in ("shop", "payments", "exports")]
+CELERY_TASK_ROUTES = {"shop.tasks.charge": {"queue": "payments"}, "shop.tasks.export_orders": {"queue": "exports"}}
 CELERY_BEAT_SCHEDULE = {"unpaid-orders": {"task": "shop.tasks.count_unpaid", "schedule": 10}}
 if ca := os.environ.get("AMQP_CA_FILE"):  # With amqps:// alone, Celery verifies nothing.
     CELERY_BROKER_USE_SSL = {"ca_certs": ca, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": None}
