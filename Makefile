@@ -179,7 +179,7 @@ test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task again
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/jobs
 	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . celery==5.5.0 gevent 'taskiq==0.13.*' taskiq-aio-pika
 	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/integration/jobs/taskiq_column.py \
-	  tests/integration/jobs/test_celery_workers.py tests/integration/jobs/test_celery_pools.py
+	  tests/integration/jobs/test_celery_workers.py tests/integration/jobs/test_celery_pools.py tests/integration/jobs/test_celery_slots.py
 	.venv-tools/bin/uv venv -q --clear --python $(or $(DJANGO_PYTHON),3.12) build/django
 	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
 	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/integration/jobs/django_tasks.py

@@ -1,5 +1,8 @@
 """The limits in an application's code (Q-21), as docs/flow-control.md has them."""
 
+import asyncio
+
+import dramatiq
 import pytest
 from celery import Celery
 
@@ -7,9 +10,11 @@ from sybline.celery import setup
 from sybline.dramatiq import SyblineBroker
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import serving_amqp
+from tests.support.celery_apps import url_of
 from tests.support.cluster import ADMIN
 from tests.support.definitions import apply, log_in
 from tests.support.tenants import put_policy
+from tests.support.waiting import wait_for
 
 RATE = ("rate_limit", "rate_period_ms", "rate_burst")
 
@@ -75,6 +80,22 @@ async def test_older_cluster_rejects_limits_but_not_their_absence() -> None:
     async with serving_amqp(version=9) as amqp:
         assert "need Sybline 0.10.0" in (await deploy(amqp, max_unacked=1))["reply_text"]
         assert (await deploy(amqp, reconnects=True)).name == "queue.declareok"
+
+
+@pytest.mark.slow
+async def test_dramatiq_does_not_consume_a_queue_whose_limits_it_cannot_apply(caplog) -> None:
+    async with serving_amqp(version=9) as amqp:
+        broker = SyblineBroker(url=url_of(amqp), queues={"default": {"max_unacked": 1}, "mial": {}})
+        broker.declare_queue("default")
+        worker = dramatiq.Worker(broker, worker_timeout=50, worker_threads=1)
+        worker.start()
+        try:
+            await wait_for(lambda: "does not consume the queue default" in caplog.text, what="the worker says why")
+            assert worker.consumers["default"].consumer is None
+        finally:
+            await asyncio.to_thread(worker.stop)
+            await asyncio.to_thread(broker.close)
+    assert "the queue mial, but no actor" in caplog.text
 
 
 @pytest.mark.parametrize(

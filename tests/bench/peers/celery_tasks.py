@@ -69,10 +69,10 @@ def _application(
         application.stop()
 
 
-def _start_workers(application: Application, workers: int, *, has_events: bool = False) -> None:
+def _start_workers(application: Application, workers: int, *further: str, has_events: bool = False) -> None:
     flags = ("--without-gossip", "--without-mingle", "--task-events" if has_events else "--without-heartbeat")
     for number in range(workers):
-        application.start("work", f"--concurrency={CHILDREN}", f"--hostname=w{number}", *flags)
+        application.start("work", f"--concurrency={CHILDREN}", f"--hostname=w{number}", *flags, *further)
 
 
 async def _read_counters(broker: Broker, application: Application) -> dict[str, float]:
@@ -143,6 +143,7 @@ class Batch:
     tasks: int
     task_s: float = 0.0
     settings: Settings = field(default_factory=dict)
+    idle_queues: int = 0
 
     @property
     def rows(self) -> tuple[Row, ...]:
@@ -155,13 +156,14 @@ class Batch:
 
         async def run_backlog(left_s: float) -> tuple[int, float]:
             sending_s = seconds if DELAY in self.rows and not values else 0.0
-            with _application(broker, setup, url, self.settings) as application:
+            queues = list(itertools.islice(_queues, 1 + self.idle_queues))
+            with _application(broker, setup, url, self.settings, queue=queues[0]) as application:
                 application.start("fill", sending_s, self.tasks, self.task_s)
                 await application.wait_until_ready()
                 calls_s, groups_s = json.loads((setup.directory / "send-times").read_text())
                 if sending_s:
                     values.update({DELAY: 1e3 * median(calls_s), GROUP_RATE: self.tasks / mean(groups_s)})
-                _start_workers(application, 1)
+                _start_workers(application, 1, f"--queues={','.join(queues)}")
                 return await _time_backlog(application, len(calls_s) + self.tasks * len(groups_s), left_s)
 
         values[self.rows[-1]] = await measure_backlogs(run_backlog, seconds)
@@ -216,6 +218,7 @@ LOADS = (
 )
 BATCHES = (
     Batch("celery-backlog", "running that backlog", GROUP),
+    Batch("celery-ten-queues", "… on a worker with ten queues, nine of them idle", 4_000, idle_queues=9),
     Batch("celery-10ms", "… of 10 ms tasks", 2_000, 0.01),
     Batch("celery-100ms", "… of 100 ms tasks", 230, 0.1),
     Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 4_000, settings=PREFETCH_4),

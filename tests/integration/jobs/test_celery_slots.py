@@ -16,6 +16,7 @@ from tests.support import releases
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp, serving_jobs
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -43,6 +44,11 @@ async def count_unacked(broker: sybline.Broker) -> int:
     return sum([(await broker.queue_info(queue)).leased for queue in QUEUES])
 
 
+async def list_consumers(address: str, queue: str) -> Any:
+    request = queues_pb2.GetQueueRequest(name=queue, with_consumers=True)
+    return (await ask(address, "Queues.GetQueue", request)).queue.consumers
+
+
 def url_of(cluster: Cluster, scheme: str, *members: int) -> str:
     if scheme == "amqp":
         return ";".join(map(cluster.amqp_url, members))
@@ -52,12 +58,13 @@ def url_of(cluster: Cluster, scheme: str, *members: int) -> str:
 @pytest.mark.parametrize("scheme", SCHEMES)
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"] if IS_WHOLE else ["prefork"])
 async def test_worker_holds_one_task_for_its_slot_and_takes_the_most_urgent(tmp_path: Path, scheme, pool) -> None:
-    async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, _):
+    async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, address):
         write_setup(app, queue_order=QUEUES, queues={"urgent": {"max_unacked": 1}, "mial": {}})
         await app.run("send(*['jobs', 'mail', 'urgent'] * 2, gate='open')")
         await start(app, f"-P {pool} -c 1 -Q jobs,mail --without-heartbeat")
         await wait_for_starts(app, 1)
         await app.run("assert app.control.add_consumer('urgent', reply=True, limit=1, timeout=30)")
+        await app.wait(lambda: list_consumers(address, "urgent"), "the added queue is consumed")
         assert await count_unacked(broker) == 1
         assert (await broker.queue_info("urgent")).effective_options.max_unacked == 1
         (tmp_path / "open").touch()
@@ -80,7 +87,10 @@ async def test_starts_keep_to_rates_caps_and_pauses_through_a_failover(tmp_path:
                 await start(app, "-P threads -c 6")
                 await wait_for_starts(app, 6)
                 await app.run("send(*['jobs', 'mail', 'urgent'] * 6)")
-                lost = await find_member_of_worker(cluster) if scheme == "sybline" else leader
+                consumers = await wait_until(lambda: list_consumers(cluster.addresses[0], "jobs"), what="a consumer")
+                lost = int(consumers[0].member.removeprefix("member-"))
+                later = queues_pb2.ConfigureQueueRequest(name="jobs", job_defaults=True, job_limits={"max_unacked": 9})
+                await ask(cluster.addresses[0], "Queues.ConfigureQueue", later)  # As a newer worker does.
                 await asyncio.to_thread(getattr(cluster[lost], fault))
                 await cluster.restart(lost)
                 await app.run("while not app.control.ping(limit=1): pass")
@@ -89,21 +99,25 @@ async def test_starts_keep_to_rates_caps_and_pauses_through_a_failover(tmp_path:
                 (tmp_path / "open").touch()
                 for queue in ("mail", "urgent"):
                     await app.wait_until_empty(broker, queue)
+                assert (await broker.queue_info("jobs")).effective_options.max_unacked == 9
     runs = {name: [(float(a), float(b)) for queue, a, b in app.notes("end") if queue == name] for name in QUEUES}
     assert [len(each) for each in runs.values()] == [6, 6, 6]
     assert peak_concurrency(runs["urgent"]) == 1
     assert needed_burst([(at_s - 1, at_s) for at_s, _ in runs["mail"]], 2) <= 1  # A start may lag by a second.
 
 
-async def find_member_of_worker(cluster: Cluster) -> int:
-    found = await ask(
-        cluster.addresses[0], "Queues.GetQueue", queues_pb2.GetQueueRequest(name="jobs", with_consumers=True)
-    )
-    return int(found.queue.consumers[0].member[-1])
-
-
 class TestLongForms:
     __test__ = IS_WHOLE
+
+    @pytest.mark.parametrize("scheme", SCHEMES)
+    async def test_task_that_kills_its_worker_is_the_only_dead_letter(self, tmp_path: Path, scheme: str) -> None:
+        async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, _):
+            write_setup(app, queues={queue: {"max_attempts": 1} for queue in QUEUES}, queue_order=["urgent"])
+            await app.run("fatal.apply_async(queue='urgent'); send(*['jobs', 'mail'] * 50)")
+            await start(app, "-P threads -c 3")
+            for queue in QUEUES:
+                await app.wait_until_empty(broker, queue)
+            assert [(await broker.queue_info(f"{queue}-dlq")).ready for queue in QUEUES] == [1, 0, 0]
 
     @pytest.mark.parametrize("scheme", SCHEMES)
     async def test_slots_follow_the_autoscaler_on_quorum_queues(self, tmp_path: Path, monkeypatch, scheme) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import time
 from pathlib import Path
 
@@ -10,7 +11,6 @@ from job_notes import note
 from kombu import Queue
 
 import sybline.celery
-from sybline.celery.application import job_queues
 
 app = Celery("shop", broker=os.environ["BROKER_URL"])
 sybline.celery.setup(app, **json.loads(Path("setup.json").read_text()))
@@ -20,7 +20,6 @@ app.conf.update(
     task_queues=[Queue(name, routing_key=name, queue_arguments=ARGUMENTS) for name in ("jobs", "mail", "urgent")],
     worker_proc_alive_timeout=60,
 )
-job_queues.RETRY_S = 0.5
 
 
 @signals.worker_ready.connect
@@ -40,6 +39,12 @@ def job(name, gate="."):
 @app.task(rate_limit="1/h")
 def limited():
     pass
+
+
+@app.task
+def fatal():
+    time.sleep(0.05)
+    os.kill(os.getpid(), signal.SIGKILL)
 
 
 def send(*queues, **arguments):
