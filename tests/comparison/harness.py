@@ -19,7 +19,7 @@ from urllib.parse import quote
 import sybline
 from tests.comparison import environments
 from tests.comparison.differences import find_changes, find_unintended
-from tests.support import releases
+from tests.support import granted_users, releases
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.redis_server import RedisServer
 from tests.support.waiting import HANG_S, wait_until
@@ -105,6 +105,13 @@ class Side:
             )
         self.processes.append(Process(self, name, popen))
         return self.processes[-1]
+
+    async def use_grants(self, *flags: str) -> None:
+        """On this program's side, let the application log in as a user that has only these grants."""
+        if self.package == CURRENT:
+            await asyncio.to_thread(granted_users.create_user, self.cluster, "app", *flags)
+            scheme, _, rest = self.environment["BROKER_URL"].partition("://")
+            self.environment["BROKER_URL"] = f"{scheme}://app:{granted_users.PASSWORD}@{rest.rpartition('@')[2]}"
 
     def shell(self, name: str, module: str, package: str = TESTED) -> Process:
         """Start a process that imports a module, and then runs the lines that it is given."""

@@ -128,6 +128,8 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         fleet.long_task = (
             "blocking" if case.pool == "solo" or (case.pool == "gevent" and case.version < "5.5") else "long"
         )
+        if case.event in (backlog, faults, removal):
+            await side.use_grants("--celery=celery", "--producer=amq.direct/*")  # For the workload `unroutable`.
         await case.event(fleet)
         await fleet.finish()
 

@@ -29,6 +29,7 @@ async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name
     async def scenario(side: Side) -> None:
         fleet = Fleet(side, "dramatiq_calls", command, SLOTS, "default", "default.XQ")
         fleet.faults = ("failing", "overdue", "unknown")
+        await side.use_grants("--dramatiq=default")
         await event(fleet)
         await fleet.finish()
 

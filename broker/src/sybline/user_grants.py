@@ -1,7 +1,8 @@
 """The short grants of a SyblineUser and of `sybline users`, and the permissions of a role that they stand for."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 _PUBLISH: Final = ("SubmitMessage", "SubmitBatchedMessages")
 _CONSUME: Final = ("GetMessages", "Ack", "BatchAck")
@@ -12,6 +13,21 @@ ACTIONS: Final = {  # by grant
     "configure": ("CreateQueue", "DeleteQueue", "AddRoutingKey", "DeleteRoutingKey"),
 }
 CELERY: Final = "celery"
+DRAMATIQ: Final = "dramatiq"
+# These two add to the grant for Celery, and reach beyond its queues.
+CELERY_DIRECT: Final = "celeryDirect"
+CELERY_EXTRAS: Final = "celeryExtras"
+RPC_QUEUES: Final = "<celery-rpc>"  # In a role, it stands for the names of the queues of `rpc://` results (A-15).
+# Such a name is a name-based UUID, which identifies a thread.
+RPC_QUEUE_NAME: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+_DECLARE: Final = ("CreateQueue", "AddRoutingKey")
+_Part: TypeAlias = tuple[Sequence[str], Sequence[str]]  # Actions, and the names on which they are allowed.
+EXTRAS: Final[Mapping[str, _Part]] = {
+    "rpc": ((*_DECLARE, *_PUBLISH, *_CONSUME, "DeleteQueue"), (RPC_QUEUES,)),
+    "delayed-delivery": ((*_DECLARE, *_PUBLISH), ("celery_delayed_*",)),
+}
+_DIRECT_EXCHANGE: Final = "C.dq2"
+_PAIRS_CHARACTERS_MAX: Final = 6_000  # Their number is quadratic, and a role has a largest size.
 # Those of remote control and of events, with Celery's default names. Over sybline://, the queues have a prefix.
 _CELERY_EXCHANGES: Final = ("celery.pidbox", "reply.celery.pidbox", "celeryev")
 _CELERY_QUEUES: Final = ("*.celery.pidbox", "celeryev.*", "temporary/*.celery.pidbox", "temporary/celeryev.*")
@@ -19,22 +35,54 @@ _CELERY_QUEUES: Final = ("*.celery.pidbox", "celeryev.*", "temporary/*.celery.pi
 
 def expand_grants(grants: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return the allowed names by action. `grants` has the names by grant, and may have other keys."""
-    parts = [(actions, grants[grant]) for grant, actions in ACTIONS.items() if grants.get(grant)]
+    parts: list[_Part] = [(actions, grants[grant]) for grant, actions in ACTIONS.items() if grants.get(grant)]
+    parts += _expand_celery(grants.get(CELERY) or ())
+    parts += _expand_direct(grants.get(CELERY_DIRECT) or ())
+    parts += [EXTRAS[name] for name in grants.get(CELERY_EXTRAS) or ()]
+    parts += _expand_dramatiq(grants.get(DRAMATIQ) or ())
     allowed: dict[str, list[str]] = {}
-    for actions, names in (*parts, *_expand_celery(grants.get(CELERY) or ())):
+    for actions, names in parts:
         for action in actions:
             allowed[action] = list(dict.fromkeys([*allowed.get(action, ()), *names]))
     return allowed
 
 
-def _expand_celery(queues: Sequence[str]) -> Iterator[tuple[Sequence[str], Sequence[str]]]:
+def _expand_celery(queues: Sequence[str]) -> Iterator[_Part]:
     if not queues:
         return
     # Celery gives a queue an exchange and a routing key of the same name. A prefix covers those already.
     keys = [f"{each}/{each}" for each in queues if not each.endswith("*")]
+    keys += _list_pairs(queues)
     keys += [f"{each}/*" for each in _CELERY_EXCHANGES]
     yield _PUBLISH, [*queues, *keys]
     yield _CONSUME, [*queues, *_CELERY_QUEUES]
     yield ("CreateQueue",), [*queues, *_CELERY_QUEUES, *_CELERY_EXCHANGES]
     yield ("AddRoutingKey",), [*queues, *_CELERY_QUEUES, *keys]
     yield ("DeleteQueue", "PurgeQueue"), _CELERY_QUEUES
+
+
+def _list_pairs(queues: Sequence[str]) -> Iterator[str]:
+    """Celery binds those of `task_queues` to the exchange of the default queue, which may be any of them."""
+    characters = 0
+    for exchange in (each for each in queues if not each.endswith("*")):
+        pairs = [f"{exchange}/{key}" for key in queues]
+        yield from pairs
+        if (characters := characters + len(",allow:".join(pairs))) > _PAIRS_CHARACTERS_MAX:
+            return
+
+
+def _with_suffix(names: Sequence[str], suffix: str) -> list[str]:
+    return [each if each.endswith("*") else each + suffix for each in names]
+
+
+def _expand_direct(nodes: Sequence[str]) -> Iterator[_Part]:
+    if nodes:
+        yield (*_DECLARE, *_PUBLISH, *_CONSUME), _with_suffix(nodes, ".dq2")
+        yield ("CreateQueue",), [_DIRECT_EXCHANGE]
+        yield ("AddRoutingKey", *_PUBLISH), [f"{_DIRECT_EXCHANGE}/{each}" for each in nodes]
+
+
+def _expand_dramatiq(queues: Sequence[str]) -> Iterator[_Part]:
+    if queues:
+        yield ("CreateQueue", *_PUBLISH, *_CONSUME), [*queues, *_with_suffix(queues, ".DQ")]
+        yield ("CreateQueue",), _with_suffix(queues, ".XQ")

@@ -3157,6 +3157,33 @@ spec:
                   pattern: ^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$
                 maxItems: 64
                 x-kubernetes-list-type: set
+              celeryExtras:
+                description: 'Adds to celery: the queues of rpc:// results, or Celery''s delay queues for quorum queues. All
+                  applications of the virtual host share them.'
+                type: array
+                items:
+                  type: string
+                  enum: [rpc, delayed-delivery]
+                maxItems: 2
+              celeryDirect:
+                description: 'Adds to celery: the node names of the workers that have worker_direct, such as shop@*.'
+                type: array
+                items:
+                  type: string
+                  maxLength: 255
+                  pattern: ^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$
+                maxItems: 64
+                x-kubernetes-list-type: set
+              dramatiq:
+                description: The queues on which the user may send and run dramatiq jobs. It may neither delete nor purge
+                  them. A trailing * matches a prefix.
+                type: array
+                items:
+                  type: string
+                  maxLength: 255
+                  pattern: ^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$
+                maxItems: 64
+                x-kubernetes-list-type: set
               roles:
                 description: Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is
                   allowed only in the cluster's own namespace.

@@ -33,6 +33,8 @@ VALID: dict[str, Json] = {
     "SyblineVhost": {"description": "new", "tags": ["a"], "defaultQueueType": "quorum", "limits": {"maxQueues": 1}},
     "SyblineUser": {
         **{each: ["shop.new"] for each in ("publish", "consume", "manage", "configure", "celery")},
+        **{each: ["shop.new"] for each in ("celeryDirect", "dramatiq")},
+        "celeryExtras": ["rpc"],
         "roles": ["CONSUMER"],
         "tags": ["monitoring"],
         "rotatePassword": "now",

@@ -267,6 +267,15 @@ async def test_service_account_login_replaces_the_users_password(world: World) -
     assert (identities(), await accepts(world, world.secret("app")["SYB_PASSWORD"])) == ((), True)
 
 
+@pytest.mark.parametrize(
+    ("field", "name"), [("celeryExtras", "rpc"), ("celeryDirect", "shop.a"), ("dramatiq", "other")]
+)
+async def test_grants_for_applications_do_not_reach_beyond_a_prefix(world: World, field: str, name: str) -> None:
+    path = world.user("app", **{field: [name]})
+    await world.settle()
+    assert f"spec.{field}" in world.status(path)["conditions"][0]["message"]
+
+
 async def test_a_namespace_with_a_prefix_cannot_have_the_grant_for_celery(world: World) -> None:
     path = world.user("app", celery=["shop.tasks"])
     await world.settle()

@@ -354,6 +354,20 @@ class UserSpec(VhostObjectSpec):
         "prefix in spec.tenants.",
         [],
     )
+    celery_extras: list[Literal["rpc", "delayed-delivery"]] = field(
+        "Adds to celery: the queues of rpc:// results, or Celery's delay queues for quorum queues. All applications "
+        "of the virtual host share them.",
+        [],
+        max_items=2,
+    )
+    celery_direct: Permissions = field(
+        "Adds to celery: the node names of the workers that have worker_direct, such as shop@*.", []
+    )
+    dramatiq: Permissions = field(
+        "The queues on which the user may send and run dramatiq jobs. It may neither delete nor purge them. "
+        "A trailing * matches a prefix.",
+        [],
+    )
     roles: list[Annotated[str, Schema(min_length=2, max_length=255)]] = field(
         "Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed only "
         "in the cluster's own namespace.",

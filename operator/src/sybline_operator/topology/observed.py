@@ -29,6 +29,7 @@ _VHOSTS_VERSION: Final = 4  # The first with virtual hosts and claims.
 _IDENTITIES_VERSION: Final = 5
 _TAGS_VERSION: Final = 5  # The first in which tags other than `monitoring` have an effect.
 _MAILBOXES_VERSION: Final = 9
+_RPC_VERSION: Final = 10
 HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user was held back.
 
 
@@ -188,6 +189,11 @@ class Topology:
         """Raise NotReady unless roles can allow the queues of Celery's remote control."""
         if self._settings.state_version < _MAILBOXES_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.9.0"))
+
+    def require_rpc_grant_support(self) -> None:
+        """Raise NotReady unless roles can allow the queues of Celery's `rpc://` results."""
+        if self._settings.state_version < _RPC_VERSION:
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.10.0"))
 
     def require_service_account_logins(self) -> None:
         """Raise NotReady unless pods can log in with their ServiceAccounts."""

@@ -7,7 +7,7 @@ from functools import partial
 
 from sybline.identities import KUBERNETES, service_account_subject
 from sybline.role_names import per_user_role_name
-from sybline.user_grants import ACTIONS, CELERY, expand_grants
+from sybline.user_grants import ACTIONS, CELERY, CELERY_DIRECT, CELERY_EXTRAS, DRAMATIQ, expand_grants
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
@@ -27,10 +27,13 @@ def check_user_scope(resource: Resource, scope: TenantScope) -> Iterator[str]:
     """Yield errors for the user name, permissions, roles and tags that exceed the tenant's scope."""
     if resource.target != f"{resource.namespace}.{resource.name}":
         yield from scope.check("spec.username", [resource.target])
-    for field in ACTIONS:
+    for field in (*ACTIONS, DRAMATIQ):
         yield from scope.check(f"spec.{field}", resource.spec.get(field, ()))
     if resource.spec.get(CELERY) and not scope.allows(""):
         yield "spec.celery needs an empty prefix in spec.tenants, because it controls all workers of the virtual host"
+    for field in (CELERY_EXTRAS, CELERY_DIRECT):
+        if resource.spec.get(field) and not scope.allows(""):
+            yield f"spec.{field} needs an empty prefix in spec.tenants, like spec.celery"
     if resource.spec.get("roles") and not scope.is_own:
         yield "spec.roles is allowed only in the cluster's own namespace, because roles are not confined to a prefix"
     yield from check_tags(resource, scope)
@@ -59,6 +62,8 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
         topology.require_service_account_logins()
     if spec.celery:
         topology.require_celery_grant_support()
+    if "rpc" in spec.celery_extras:
+        topology.require_rpc_grant_support()
     if spec.tags:
         topology.require_user_tag_support(spec.tags)
     owner = topology.users.get(resource.target, pb.User()).owner.name

@@ -1,6 +1,7 @@
 """What release 0.9.0 does where state version 10 has another rule."""
 
 from sybline.state_machine import commands as c
+from sybline.state_machine.replies import Rejected
 from tests.broker.state_machine.releases.script import before
 
 
@@ -34,3 +35,20 @@ def death_of_a_member_fails_the_only_message_of_a_worker(log):
     log.do(c.LeaseMessages(holder, "q", 1, 1_000, 15_000, login=log.connect("worker").consumer))
     log.tick(15_000)
     assert log.ids("q-dlq") == jobs
+
+
+@before("RPC_PATTERN")
+def pattern_of_result_queues_is_an_ordinary_name(log):
+    log.queue(name := "temporary/6fa459ea-ee8a-3ca4-894e-db77e160355e")
+    log.do(c.CreateRole(log.root, "worker", "{}", (c.Permission("DeleteQueue", ("<celery-rpc>",), ()),)))
+    assert isinstance(log.apply(c.DeleteQueue(log.user("ann", "worker"), name)), Rejected)
+
+
+@before("WORKERS_REPLACE_JOBS")
+def replacement_needs_the_permission_to_purge(log):
+    log.queue("q", unique_until="delivery")
+    actions = ("CreateQueue", "GetMessages", "BatchAck", "SubmitMessage", "SubmitBatchedMessages")
+    log.do(c.CreateRole(log.root, "worker", "{}", tuple(c.Permission(each, ("q",), ()) for each in actions)))
+    log.root = log.user("ann", "worker")
+    log.send("q", headers={"x-deduplication-header": "k", "x-unique-replace": True})
+    assert log.ids("q") == []

@@ -7,7 +7,6 @@ transport gives them an idle expiry instead, and the declaring process deletes t
 import atexit
 import logging
 import os
-import re
 from time import monotonic
 from typing import Final
 from weakref import WeakValueDictionary
@@ -16,10 +15,11 @@ from sybline import limits
 from sybline.celery.transport.leases import Subscription
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
+from sybline.user_grants import RPC_QUEUE_NAME
 
 ABANDONED_MS: Final = 300_000  # Once a queue has had a consumer, it expires after this long without one.
 _EXIT_S: Final = 3.0
-_OID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+
 _owned: dict[str, tuple[int, BlockingBroker]] = {}  # by queue: the process that declared it first, and its client
 _consumers: WeakValueDictionary[str, Subscription] = WeakValueDictionary()  # by queue
 log = logging.getLogger(__name__)
@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 def is_result_queue(queue: str) -> bool:
     """Return whether a name has the form that `rpc://` uses: a name-based UUID, which identifies a thread."""
-    return _OID.fullmatch(queue) is not None
+    return RPC_QUEUE_NAME.fullmatch(queue) is not None
 
 
 def delete_at_exit(name: str, broker: BlockingBroker) -> None:

@@ -17,7 +17,7 @@ from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.exchange_kinds import PREDECLARED, kind_from_proto
 from sybline.role_names import per_user_role_name
-from sybline.user_grants import expand_grants
+from sybline.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
@@ -62,6 +62,21 @@ _PERMISSIONS: Final = (
         "--celery",
         metavar="QUEUE",
         help="queue on which the user may send and run Celery tasks, with remote control and events; repeatable",
+    ),
+    repeatable(
+        "--celery-extra",
+        dest=CELERY_EXTRAS,
+        choices=tuple(EXTRAS),
+        help="also allow `rpc://` results, or Celery's delay queues for quorum queues; repeatable",
+    ),
+    repeatable(
+        "--celery-direct",
+        dest=CELERY_DIRECT,
+        metavar="NODE",
+        help="also allow `worker_direct` for this worker; `shop@*` matches a prefix; repeatable",
+    ),
+    repeatable(
+        "--dramatiq", metavar="QUEUE", help="queue on which the user may send and run dramatiq jobs; repeatable"
     ),
 )
 _OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
@@ -151,7 +166,7 @@ async def _create_user(client: MemberClient, arguments: Namespace) -> CommandRes
 @USERS.command("allow", "grant a user permission to publish or consume", _NAME, *_PERMISSIONS)
 async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not expand_grants(vars(arguments)):
-        raise CommandFailed("nothing to allow: give --producer or --consumer, or --celery")
+        raise CommandFailed("nothing to allow: give --producer or --consumer, or --celery or --dramatiq")
     role = await _personal_role_name(client, arguments.name)
     found = await find_role(client, role)
     if found is not None and not found.users and role != per_user_role_name(arguments.name):

@@ -65,7 +65,18 @@ class ReplaceJob(Struct, gc=False):
     def check(self, who: Subject) -> Verdict:
         # In a holding queue it reaches only its own route, so the denies for other targets do not concern it (A-13).
         check = who.check_name if self.queue.delays_for else who.check
-        return check(Action.PURGE_QUEUE, self.queue.name)
+        rejected = check(Action.PURGE_QUEUE, self.queue.name)
+        return None if rejected is None or self._is_worker(who) else rejected
+
+    def _is_worker(self, who: Subject) -> bool:
+        """Return whether the user runs the queue's jobs and sets its options, and so could drop any of them anyway."""
+        name, ceiling = self.queue.name, who.grants.grant_unless_denied(Action.PURGE_QUEUE)
+        if who.state.version < versions.WORKERS_REPLACE_JOBS or self.queue.delays_for or self.queue.dead_letter_of:
+            return False
+        may_consume = not any(Consume(name, each).check(who) for each in (Action.GET_MESSAGES, Action.BATCH_ACK))
+        return (
+            may_consume and who.may(Action.CREATE_QUEUE, on=name) and ceiling is not None and not ceiling.denies(name)
+        )
 
 
 class AddToQueue(Struct, gc=False):

@@ -17,10 +17,12 @@ from sybline.state_machine.permissions.sources import list_sources
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
+from sybline.user_grants import RPC_QUEUE_NAME, RPC_QUEUES
 
 Verdict: TypeAlias = Rejected | None  # None allows an operation. A rejection has the reason.
 ACCESS_LIST: Final = "access list"
 SOURCE: Final = "source"  # In a denial, the name that a role denies follows this.
+_TEMPORARY: Final = "temporary/"
 _INHERITED: Final = frozenset((*QUEUE_ACTIONS, Action.CREATE_QUEUE, Action.DELETE_QUEUE))
 
 
@@ -105,7 +107,21 @@ class Subject(Struct, gc=False):
         """Return whether a grant covers a name, with the patterns of this state version."""
         version = self.state.version
         has_prefixes = version >= versions.ROLE_PATTERNS
-        return grant.permits(name, with_patterns=has_prefixes) or grant.permits_mailbox(name, version)
+        return (
+            grant.permits(name, with_patterns=has_prefixes)
+            or grant.permits_mailbox(name, version)
+            or self._permits_rpc_queue(grant, name)
+        )
+
+    def _permits_rpc_queue(self, grant: Grant, name: str) -> bool:
+        """A lasting queue is no result queue, whatever its name. `sybline://` marks the others by a prefix (A-15)."""
+        if self.state.version < versions.RPC_PATTERN or not RPC_QUEUE_NAME.fullmatch(name.removeprefix(_TEMPORARY)):
+            return False
+        named = self.vhost.queues.get(name), *(self.vhost.routing.keys.get(name) or ())
+        is_temporary = all(
+            each is None or each.options.auto_delete or each.name.startswith(_TEMPORARY) for each in named
+        )
+        return is_temporary and grant.permits(RPC_QUEUES, with_patterns=False) and not grant.denies(name)
 
     @property
     def has_monotonic_denies(self) -> bool:
