@@ -36,3 +36,11 @@ def test_ten_thousand_jobs_form_no_backlog_of_a_second_once_they_were_seen() -> 
 
 def test_single_job_keeps_its_doubling_delays() -> None:
     assert [due_s for due_s, _ in run_until_all_fail(1, 0)][:8] == [0, 1, 3, 7, 15, 31, 63, 123]
+
+
+def test_ten_jobs_a_second_keep_their_delay_beside_a_backlog_of_known_ones() -> None:
+    clock = SimpleNamespace(now_s=0.0, monotonic_s=lambda: clock.now_s)
+    pacer = CopyPacer(clock)
+    for _ in range(100):
+        clock.now_s += 0.1
+        assert pacer.send(headers_of_copy({}, ""), lambda _: None, lambda: 20_000) == 1

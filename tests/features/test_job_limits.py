@@ -47,12 +47,14 @@ async def test_deployment_sets_changes_and_removes_limits_and_a_reconnect_undoes
 
 async def test_rate_that_is_set_on_call_wins_whole_and_survives_a_deployment(amqp) -> None:
     await deploy(amqp, rate_limit="10/m", rate_burst=3)
-    await configure(amqp, options={"rate_limit": 500})
+    await configure(amqp, options={"rate_limit": 500, "rate_period_ms": 0})
     await deploy(amqp, rate_limit="20/m", rate_burst=3)
     assert await effective(amqp, *RATE) == [500, 0, 0]
     response = await configure(amqp, options={"rate_limit": 0})
     assert "rate_limit of the application's code applies now" in response.warnings[-1]
     assert await effective(amqp, *RATE) == [20, 60_000, 3]
+    await configure(amqp, options={"rate_limit": 5})  # A plain number keeps the period.
+    assert await effective(amqp, *RATE) == [5, 60_000, 0]
 
 
 async def test_policy_overrides_limits_but_an_operator_policy_only_caps_them(amqp) -> None:

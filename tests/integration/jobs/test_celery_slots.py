@@ -71,6 +71,7 @@ async def test_worker_holds_one_task_for_its_slot_and_takes_the_most_urgent(tmp_
         assert await wait_for_starts(app, 6) == ["mail", "urgent", "urgent", "mail", "jobs", "jobs"]
         await app.run("for _ in range(9): limited.apply_async(queue='mail')\nsend('jobs')")
         await wait_for_starts(app, 7)  # The tasks that wait for Celery's own limit hold back only their queue.
+        assert app.notes("own")
         assert "names the queue mial, but" in app.log
 
 

@@ -15,6 +15,7 @@ _FLOOD_S: Final = 5.0
 _GAP_PER_COPY: Final = 6  # Returns are this many times as far apart as a copy takes, within the next two bounds.
 _GAP_S_MIN: Final = 0.01
 _GAP_S_MAX: Final = 0.06
+_BUSY_SHARE: Final = 0.2
 _RECOUNT_S: Final = 1.0
 
 
@@ -43,10 +44,12 @@ class CopyPacer:
         now_s = self._clock.monotonic_s()
         if len(self._sent_s) < _FLOOD_COPIES or now_s - self._sent_s[0] > _FLOOD_S:
             return own_ms
-        gap_s = min(max(_GAP_PER_COPY * median(self._durations_s), _GAP_S_MIN), _GAP_S_MAX)
+        copy_s, interval_s = median(self._durations_s), (now_s - self._sent_s[0]) / _FLOOD_COPIES
+        gap_s = min(max(_GAP_PER_COPY * copy_s, _GAP_S_MIN), _GAP_S_MAX)
         due_s = max(now_s + own_ms / 1000, self._last_due_s + gap_s)
-        if now_s - self._counted_s >= _RECOUNT_S:  # Copies that return before the backlog has gone would pile up.
+        # While copies keep the worker busy, the backlog has more of them. Those that return before its end pile up.
+        if copy_s > _BUSY_SHARE * interval_s and now_s - self._counted_s >= _RECOUNT_S:
             self._counted_s = now_s
-            due_s = max(due_s, now_s + count_ready() * min(gap_s, 2 * (now_s - self._sent_s[0]) / _FLOOD_COPIES))
+            due_s = max(due_s, now_s + count_ready() * min(gap_s, 2 * interval_s))
         self._last_due_s = min(due_s, now_s + unknown_jobs.WAIT_MS / 1000)
         return max(own_ms, round(1000 * (self._last_due_s - now_s)))

@@ -199,7 +199,7 @@ class RateLimit(Number):
     @property
     def allowed(self) -> str:
         period = write_duration(limits.RATE_PERIOD_MS_MAX)
-        return f"a rate such as 100/m or 5/10s, with a period of up to {period}, or a number from 0 to {self.maximum}"
+        return f"a rate such as 100/m or 5/10s, with a period of up to {period}, or an integer from 0 to {self.maximum}"
 
 
 def expand_rate_limit_text(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -191,6 +191,7 @@ class QueueDeclarations:
             if _is_dead_letter_queue(queue):
                 check_dead_letter_queue(options)
             check_stream(options, is_stream=queue.stream is not None)
+            options = options if is_batched else _with_periods_of_the_code(queue, options)
             change = ChangeQueue(self._caller, name, list_option_changes(options))
             reply = await self._propose(change if sends_change else self._build_merged_change(queue, options))
             if not (isinstance(reply, Rejected) and reply.reason is Reason.OPTIONS_CHANGED):
@@ -285,6 +286,16 @@ def list_option_changes(options: QueueOptions) -> OptionChanges:
         if changes.get(f"{prefix}rate_limit") == 0:
             changes = {f"{prefix}rate_period_ms": 0, f"{prefix}rate_burst": 0} | changes
     return tuple(changes.items())
+
+
+def _with_periods_of_the_code(queue: QueueStats, options: QueueOptions) -> QueueOptions:
+    """A rate without a period keeps the queue's, also where that comes from the application's code."""
+    given, own, of_code = options.specified(), queue.declared.own.by_name(), dict(queue.job_limits or ())
+    for prefix in RATE_PREFIXES:
+        limit, period = f"{prefix}rate_limit", f"{prefix}rate_period_ms"
+        if given.get(limit) and of_code.get(period) and not (own[limit] or own[period]):
+            given.setdefault(period, of_code[period])
+    return QueueOptions(**given)
 
 
 def _is_dead_letter_queue(queue: QueueStats) -> bool:

@@ -6,9 +6,9 @@ import signal
 import time
 from pathlib import Path
 
-from celery import Celery, signals
+from celery import Celery, bootsteps, signals
 from job_notes import note
-from kombu import Queue
+from kombu import Consumer, Queue
 
 import sybline.celery
 
@@ -20,6 +20,19 @@ app.conf.update(
     task_queues=[Queue(name, routing_key=name, queue_arguments=ARGUMENTS) for name in ("jobs", "mail", "urgent")],
     worker_proc_alive_timeout=60,
 )
+
+
+class OwnConsumer(bootsteps.StartStopStep):
+    """Holds a message on the worker's default channel, which must take no slot."""
+
+    requires = ("celery.worker.consumer.tasks:Tasks",)
+
+    def start(self, parent):
+        Consumer(parent.connection, [Queue("own")], on_message=lambda _: note("own")).consume()
+        parent.connection.Producer().publish("held", routing_key="own")
+
+
+app.steps["consumer"].add(OwnConsumer)
 
 
 @signals.worker_ready.connect

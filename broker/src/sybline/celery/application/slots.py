@@ -36,6 +36,7 @@ class Slots:
         self._excess = self._qos.value - 1 if isinstance(consumer.pool, solo.TaskPool) else 0
         self._orphans: WeakSet[Any] = WeakSet()  # The running tasks of lost connections, which the broker cannot count.
         if self._is_shared:
+            self._use_own_channel()
             self._follow_prefetch()
             if not reduces_prefetch(consumer.app):
                 self._orphans.update(
@@ -45,6 +46,12 @@ class Slots:
         elif self._order and consumer.link is not None:
             needed = "Sybline 0.10.0 or later" if self._is_exact else "worker_prefetch_multiplier = 1"
             log.warning("This worker takes from its queues in turn, because queue_order needs %s", needed)
+
+    def _use_own_channel(self) -> None:
+        """Slots cover a whole channel, and an application's own consumers may use the default one."""
+        self._channel = self._consumer.connection.channel()
+        self._channel.basic_qos(0, self._qos.value, False)
+        self._consumer.task_consumer.revive(self._channel)
 
     def _follow_prefetch(self) -> None:
         """Celery changes its prefetch with the size of the pool, and for each task that waits for its ETA."""

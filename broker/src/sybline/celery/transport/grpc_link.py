@@ -45,7 +45,7 @@ class GrpcLink:
     ) -> None:
         change = queues_pb2.ConfigureQueueRequest(name=queue, job_defaults=True, default_job_history_ms=history_ms)
         if request is not None:
-            if request.limits and not self.has_slots(channel):
+            if request.limits and not self._has_version(channel, _SLOTS_AND_LIMITS_SINCE):
                 raise UnsupportedBrokerError(LIMITS_TOO_NEW)
             change.MergeFrom(
                 queues_pb2.ConfigureQueueRequest(job_limits=dict(request.limits), keep_job_limits=request.keeps)
@@ -56,9 +56,7 @@ class GrpcLink:
             warn_of_missing_history(queue)
 
     def has_slots(self, channel: Any) -> bool:
-        with channel.connection.shared.use_client() as broker:
-            settings = call(broker, "ListSettings", admin_pb2.ListSettingsRequest())
-        return bool(settings.state_version >= _SLOTS_AND_LIMITS_SINCE)
+        return self._has_version(channel, _SLOTS_AND_LIMITS_SINCE)
 
     def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
         channel.set_slots(count, order)
