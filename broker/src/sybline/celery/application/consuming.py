@@ -5,9 +5,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from celery import bootsteps
-from celery.concurrency import solo
+from celery import VERSION, bootsteps
+from celery.concurrency import prefork, solo
 from celery.exceptions import NotRegistered
+from celery.worker import state
 from kombu.common import ignore_errors
 from kombu.message import Message
 
@@ -39,6 +40,7 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def start(self, consumer: Any) -> None:
         if (link := link_of(consumer.connection)) is not None:
             link.check_broker(consumer.connection.default_channel)
+        _drop_forgotten_requests(consumer)
         consumer.slots = Slots(consumer)
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if isinstance(link, AmqpLink) and consumer.hub is None:
@@ -47,6 +49,14 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
         consumer.unknown_tasks.stop()
+
+
+def _drop_forgotten_requests(consumer: Any) -> None:
+    """Before Celery 5.6, prefork never reports the end of a lost connection's tasks. They would keep their slots."""
+    if VERSION[:2] < (5, 6) and consumer.hub is not None and isinstance(consumer.pool, prefork.TaskPool):
+        for request in tuple(state.active_requests):
+            if request.hostname == consumer.hostname:
+                state.active_requests.discard(request)
 
 
 def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
