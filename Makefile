@@ -136,7 +136,7 @@ lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions t
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 	$(COMPILE) --extra celery --extra dramatiq --group comparison pyproject.toml -o requirements/comparison/base.txt
-	for group in celery-5.{3..6} celery-batches sentry-2.53 time-machine; do \
+	for group in celery-5.{3..6} celery-batches django-outboxes sentry-2.53 time-machine; do \
 	  $(COMPILE) --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
 
 unit: sync  ## tests without processes: unit, property, replay, simulation
@@ -323,6 +323,8 @@ BENCH.schedules = tests.bench.schedules
 BENCH.idle-schedules = tests.bench.idle_schedules $(PARTS)
 ## the CPU time of a job history under Celery, and a search among a million records
 BENCH.job-history = tests.bench.job_history
+## the members' CPU time for a Celery task, beside the last release
+BENCH.task-cost = tests.bench.task_cost
 ## the memory of a Celery sender during a batch of a million tasks
 BENCH.batch-memory = tests.bench.batch_memory
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n

@@ -150,7 +150,7 @@ MEMBER_LOSSES: Final = 10  # The death of a member blames no message (N-12).
 RPC_PATTERN: Final = 10  # In a role, `<celery-rpc>` allows the queues of Celery's `rpc://` results.
 WORKERS_REPLACE_JOBS: Final = 10  # Whoever may create and consume a queue may replace its jobs (F-23).
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
-NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-14).
+NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-15).
 
 
 def unsupported_version_message(version: int) -> str:
