@@ -11,8 +11,8 @@ from sybline.jobs.unknown_jobs import headers_of_copy
 
 def run_until_all_fail(jobs: int, copy_s: float) -> list[tuple[float, float]]:
     """Return when each copy was due, and when the worker got it. A delivery takes as long as a copy."""
-    clock = SimpleNamespace(now_s=0.0, monotonic_s=lambda: clock.now_s)
-    pacer, queue, deliveries = CopyPacer(clock), [(0.0, number, {}) for number in range(jobs)], []
+    clock = SimpleNamespace(now_s=0.0)
+    pacer, queue, deliveries = CopyPacer(lambda: clock.now_s), [(0.0, number, {}) for number in range(jobs)], []
 
     def publish(headers) -> None:
         clock.now_s += copy_s
@@ -39,8 +39,8 @@ def test_single_job_keeps_its_doubling_delays() -> None:
 
 
 def test_ten_jobs_a_second_keep_their_delay_beside_a_backlog_of_known_ones() -> None:
-    clock = SimpleNamespace(now_s=0.0, monotonic_s=lambda: clock.now_s)
-    pacer = CopyPacer(clock)
+    clock = SimpleNamespace(now_s=0.0)
+    pacer = CopyPacer(lambda: clock.now_s)
     for _ in range(100):
         clock.now_s += 0.1
         assert pacer.send(headers_of_copy({}, ""), lambda _: None, lambda: 20_000) == 1

@@ -4,6 +4,7 @@ import logging
 from collections.abc import Iterator
 from copy import copy
 from functools import partial
+from time import monotonic
 from typing import Any
 
 from dramatiq import Consumer
@@ -29,7 +30,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._inner = inner
         self._delivery: Any = None  # The method, the properties and the body of the latest one.
         self._copy_channel: Any = None
-        self._pacer = CopyPacer()
+        self._pacer = CopyPacer(monotonic)
         inner.iterator = self._record(inner.iterator)
 
     def __getattr__(self, name: str) -> Any:

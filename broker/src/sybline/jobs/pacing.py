@@ -7,7 +7,6 @@ from statistics import median
 from typing import Any, Final
 
 from sybline.amqp_codec.properties import DELAY_HEADER
-from sybline.clock import Clock, SystemClock
 from sybline.jobs import unknown_jobs
 
 _FLOOD_COPIES: Final = 25  # This many copies within _FLOOD_S are a flood. Fewer keep their own delays.
@@ -22,8 +21,8 @@ _RECOUNT_S: Final = 1.0
 class CopyPacer:
     """Chooses when the copies that one worker sends to one queue return."""
 
-    def __init__(self, clock: Clock | None = None) -> None:
-        self._clock = clock or SystemClock()
+    def __init__(self, monotonic_s: Callable[[], float]) -> None:
+        self._monotonic_s = monotonic_s
         self._sent_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
         self._durations_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
         self._last_due_s = self._counted_s = -math.inf
@@ -34,14 +33,14 @@ class CopyPacer:
         """Publish a copy with these headers, in a flood with a longer delay. Return that delay in seconds."""
         delay_ms = self._choose_delay_ms(headers[DELAY_HEADER], count_ready)
         waited_ms = headers[unknown_jobs.WAITED_HEADER] + delay_ms - headers[DELAY_HEADER]
-        began_s = self._clock.monotonic_s()
+        began_s = self._monotonic_s()
         publish(headers | {DELAY_HEADER: delay_ms, unknown_jobs.WAITED_HEADER: waited_ms})
         self._sent_s.append(began_s)
-        self._durations_s.append(self._clock.monotonic_s() - began_s)
+        self._durations_s.append(self._monotonic_s() - began_s)
         return delay_ms / 1000
 
     def _choose_delay_ms(self, own_ms: int, count_ready: Callable[[], int]) -> int:
-        now_s = self._clock.monotonic_s()
+        now_s = self._monotonic_s()
         if len(self._sent_s) < _FLOOD_COPIES or now_s - self._sent_s[0] > _FLOOD_S:
             return own_ms
         copy_s, interval_s = median(self._durations_s), (now_s - self._sent_s[0]) / _FLOOD_COPIES
