@@ -139,6 +139,16 @@ async def test_connection_that_only_writes_results_leaves_a_silent_member() -> N
     await run_sender(program)
 
 
+@slow
+async def test_send_timeout_also_ends_a_revocation() -> None:
+    def program(scene: Scene) -> None:
+        scene.proxies[0].hung_below = math.inf
+        with pytest.raises(OperationalError, match="send_timeout"):
+            scene.app.control.revoke("id")
+
+    await run_sender(program, addresses=1, send_timeout=0.5)
+
+
 def seconds_until_left(
     watch: job_failover.SilenceWatch, send: job_failover.Send | None, *, has_pongs: bool = False
 ) -> float:

@@ -9,6 +9,7 @@ from celery.utils.imports import instantiate
 from kombu.exceptions import KombuError
 
 from sybline.celery.application.broker_calls import call_broker
+from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import encode_records, keys_of_command
@@ -32,9 +33,14 @@ class _Control(Extension):
     app: Any
 
     def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
-        if (keys := keys_of_command(command, dict(arguments or {}, **options))) and not signs_messages(self.app):
-            store_revocation(self.app, keys, options.get("connection"))
-        return self._inherited.broadcast(command, arguments, *values, **options)
+        broadcast = partial(self._inherited.broadcast, command, arguments, *values, **options)
+        if keys := keys_of_command(command, dict(arguments or {}, **options)):
+            with as_kombu_error(), new_send(self.app.conf.broker_transport_options):
+                if not signs_messages(self.app):
+                    store_revocation(self.app, keys, options.get("connection"))
+                if not (values or options.get("reply")):  # The wait for replies has its own timeout.
+                    return broadcast()
+        return broadcast()
 
 
 def signs_messages(app: Any) -> bool:
