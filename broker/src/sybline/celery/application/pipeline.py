@@ -114,9 +114,8 @@ class Pipeline:
             self._take(task)
         try:
             task.with_retries(self._producer, lambda: self._attempt_single(task))()
-        except BaseException:
-            self.abort()
-            raise
+        finally:
+            self.abort()  # After a confirm, this does nothing.
 
     def _attempt_single(self, task: OutgoingTask) -> None:
         try:
