@@ -12,7 +12,8 @@ from sybline.jobs.unknown_jobs import headers_of_copy
 def run_until_all_fail(jobs: int, copy_s: float) -> list[tuple[float, float]]:
     """Return when each copy was due, and when the worker got it. A delivery takes as long as a copy."""
     clock = SimpleNamespace(now_s=0.0)
-    pacer, queue, deliveries = CopyPacer(lambda: clock.now_s), [(0.0, number, {}) for number in range(jobs)], []
+    pacer = CopyPacer(lambda: clock.now_s, spreads=True)
+    queue, deliveries = [(0.0, number, {}) for number in range(jobs)], []
 
     def publish(headers) -> None:
         clock.now_s += copy_s
@@ -44,3 +45,8 @@ def test_ten_jobs_a_second_keep_their_delay_beside_a_backlog_of_known_ones() -> 
     for _ in range(100):
         clock.now_s += 0.1
         assert pacer.send(headers_of_copy({}, ""), lambda _: None, lambda: 20_000) == 1
+
+
+def test_no_delay_exceeds_a_minute_without_the_option() -> None:
+    pacer = CopyPacer(lambda: 0.0)
+    assert max(pacer.send(headers_of_copy({}, ""), lambda _: None, lambda: 0) for _ in range(7_000)) == 60

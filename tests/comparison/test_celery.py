@@ -50,6 +50,7 @@ SHORT = [
     Case(restart, "autoscale", "5.7"),
     Case(shutdown, "threads", "5.5"),
     Case(half_converted, "solo", "5.4", "sentry"),
+    Case(removal, "threads", "5.7"),
     Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
 ]

@@ -37,6 +37,7 @@ def setup(
     history: "str | timedelta | int | None" = None,
     queues: Mapping[str, Mapping[str, object]] | None = None,
     queue_order: Sequence[str] | None = None,
+    spread_unknown: bool | None = None,
 ) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
@@ -49,6 +50,7 @@ def setup(
             queues, and removes those that are no longer given.
         queue_order: A worker's free slot goes to the first of these queues that has a task which may run. Its other
             queues come last, and take turns.
+        spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
@@ -62,6 +64,7 @@ def setup(
         "sybline_history_ms": read_history_ms(history),
         "sybline_queue_limits": None if queues is None else read_queue_limits(queues),
         "sybline_queue_order": None if queue_order is None else read_queue_order(queue_order),
+        "sybline_spread_unknown": spread_unknown,
     }
     set_up(app)
     for name, value in for_workers.items():

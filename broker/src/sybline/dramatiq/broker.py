@@ -78,6 +78,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
         send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. Default: no limit.
+        spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
         queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
             queues, and removes those that are no longer given.
     """
@@ -90,13 +91,14 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         history: str | timedelta | int | None = None,
         queues: Mapping[str, Mapping[str, object]] | None = None,
         send_timeout: float | timedelta | None = None,
+        spread_unknown: bool = False,
         **options: Any,
     ) -> None:
         self._send_timeout_s, self._producers = read_send_timeout(send_timeout), ProducerPool()
         self._history_ms = read_history_ms(history)
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
-        self.send_exceptions = send_exceptions
+        self.send_exceptions, self.spread_unknown = send_exceptions, spread_unknown
         self._job_options: dict[str, JobOptions] = {}
         self.add_middleware(JobMiddleware())
 

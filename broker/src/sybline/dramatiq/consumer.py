@@ -30,7 +30,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._inner = inner
         self._delivery: Any = None  # The method, the properties and the body of the latest one.
         self._copy_channel: Any = None
-        self._pacer = CopyPacer(monotonic)
+        self._pacer = CopyPacer(monotonic, spreads=inner.broker.spread_unknown)
         inner.iterator = self._record(inner.iterator)
 
     def __getattr__(self, name: str) -> Any:

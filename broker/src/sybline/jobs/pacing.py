@@ -21,7 +21,8 @@ _RECOUNT_S: Final = 1.0
 class CopyPacer:
     """Chooses when the copies that one worker sends to one queue return."""
 
-    def __init__(self, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, monotonic_s: Callable[[], float], *, spreads: bool = False) -> None:
+        self._delay_s_max = (unknown_jobs.WAIT_MS if spreads else unknown_jobs.DELAY_MS_MAX) / 1000
         self._monotonic_s = monotonic_s
         self._sent_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
         self._durations_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
@@ -50,5 +51,5 @@ class CopyPacer:
         if copy_s > _BUSY_SHARE * interval_s and now_s - self._counted_s >= _RECOUNT_S:
             self._counted_s = now_s
             due_s = max(due_s, now_s + count_ready() * min(gap_s, 2 * interval_s))
-        self._last_due_s = min(due_s, now_s + unknown_jobs.WAIT_MS / 1000)
+        self._last_due_s = min(due_s, now_s + self._delay_s_max)
         return max(own_ms, round(1000 * (self._last_due_s - now_s)))

@@ -44,7 +44,9 @@ class UnknownTasks:
     def __init__(self, consumer: Any) -> None:
         self._consumer = consumer
         self._paused_until_s = -math.inf
-        self._pacers: defaultdict[str, CopyPacer] = defaultdict(partial(CopyPacer, monotonic))
+        self._pacers: defaultdict[str, CopyPacer] = defaultdict(
+            lambda: CopyPacer(monotonic, spreads=getattr(consumer.app, "sybline_spread_unknown", False))
+        )
         self.held: set[Any] = set()  # The prefetch bounds these messages, and the unsent ones.
         self._unsent: deque[_Copy] = deque()
         self._sending: _Copy | None = None

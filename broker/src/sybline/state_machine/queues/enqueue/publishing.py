@@ -157,7 +157,7 @@ def _has_idempotency_key(command: EnqueueFrame) -> bool:
 def _decide_routed_frame(
     state: State, meta: Meta, command: EnqueueFrame, destinations: Destinations, parts: list[SameKeyMessages]
 ) -> Effect:
-    user, producer = state.accounts.dedup_namespace_of(command.caller), command.producer
+    user = state.accounts.dedup_namespace_of(command.caller)
     by_key: dict[int, list[SameKeyMessages]] = defaultdict(list)
     for part in parts:
         by_key[part.run.key_number].append(part)
@@ -183,16 +183,21 @@ def _decide_routed_frame(
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if _has_idempotency_key(command) and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
-        if isinstance(command, EnqueuePart):
-            keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
-            return state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
-        if isinstance(command, EnqueueNumbered):
-            state.producers.record_numbered(user, command, reply, state.now_ms)
-        elif producer:
-            state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
-        return reply
+        return _record_for_resends(state, meta, user, command, reply)
 
     return change
+
+
+def _record_for_resends(state: State, meta: Meta, user: str, command: EnqueueFrame, reply: AnyReply) -> AnyReply:
+    """Keep a frame's reply for its producer, and return it. That of a part also covers the earlier parts."""
+    if isinstance(command, EnqueuePart):
+        keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
+        return state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
+    if isinstance(command, EnqueueNumbered):
+        state.producers.record_numbered(user, command, reply, state.now_ms)
+    elif command.producer:
+        state.producers.remember(user, command.producer, command.sequence, reply, state.now_ms)
+    return reply
 
 
 def _route_keys(
