@@ -4,15 +4,13 @@ Only a worker can store the result of an expired task, so the task stays in its 
 later calls dropped.
 """
 
-from typing import Any, Final
+from typing import Any
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER, UNIQUE_EXPIRES_HEADER
 from sybline.celery.envelope import ETA_HEADER, EXPIRY_GRACE_S, has_expiry_grace
 from sybline.celery.links import AmqpLink, link_of
 from sybline.jobs.options import holds_key, without_key
-
-_TTL_S_MAX: Final = limits.TTL_MS_MAX / 1000
 
 
 def with_expiry(options: dict[str, Any], producer: Any, *, has_backend: bool, in_chord: bool) -> dict[str, Any]:
@@ -36,4 +34,4 @@ def _ttl_s(expires_s: float, headers: dict[str, Any]) -> float:
 
 
 def _limit(seconds: float) -> float:
-    return max(0, min(seconds, _TTL_S_MAX))
+    return max(0, min(seconds, limits.TTL_MS_MAX / 1000))
