@@ -65,6 +65,9 @@ TESTS: dict[str, dict[str, str]] = {
         ),
     },
     NINTH: {
+        "broker/celery/test_worker_start.py::test_manual_names_every_patch": (
+            "It compares a private list with that release's manual."
+        ),
         "broker/celery/test_batches.py::test_lost_confirms_repeat_only_*[False": "It expects doubled jobs.",
         "broker/celery/test_beat.py::test_class_with_its_own_loop_or_storage*[tick": (
             "It expects the warning that several such schedulers double their jobs, which they no longer do."
