@@ -99,6 +99,7 @@ def frames_with_mixed_sizes_share_a_chunk(log):
     log.queue("q")
     for _ in range(2):
         log.send("q", [b"x" * size for size in range(1, 6)])
+    log.settle(log.root, "q", log.fetch(log.root, "q", 5))
 
 
 @case
