@@ -59,11 +59,15 @@ def run_celery(url, jobs):
 def supervise(run, url):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     for life in range(12):
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # Python ignores an exit inside the hooks of a fork.
         if not (worker := os.fork()):
             os.setpgid(0, 0)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
             run(url, [] if life else JOBS)
             return
+        os.setpgid(worker, worker)
         try:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
             os.waitpid(worker, 0)
         except SystemExit:
             os.killpg(worker, signal.SIGKILL)
