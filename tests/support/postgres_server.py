@@ -36,7 +36,7 @@ class PostgresServer:
     def __enter__(self) -> "PostgresServer":
         try:
             return self.start()
-        except BaseException:
+        except BaseException:  # Ctrl-C must leave nothing behind either.
             self.stop()
             raise
 

@@ -43,7 +43,7 @@ def plain(*_):
 def outcome(call):
     try:
         return call()
-    except Exception as error:
+    except Exception as error:  # Any error is an observation.
         return type(error).__name__
 
 

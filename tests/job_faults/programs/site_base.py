@@ -65,7 +65,7 @@ def _call(view, name):
     note("call", name)
     try:
         results = view(name)
-    except Exception as error:
+    except Exception as error:  # Any error is an observation.
         traceback.print_exc()
         note("raise", name, value=f"{type(error).__name__}: {error}")
         return {}

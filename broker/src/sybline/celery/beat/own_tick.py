@@ -89,7 +89,7 @@ class _OwnLoop:
             return send(options)
         try:
             return tasks.send(name, options, send)
-        except Exception as error:
+        except Exception as error:  # The application's code may raise anything.
             self._scheduler.drop_connection()
             tasks.error, tasks.count = None, tasks.count - 1  # The loop may try again.
             if names.CLUSTER_TIME_TEXT not in str(error):
