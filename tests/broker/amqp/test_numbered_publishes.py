@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.support.amqp import HEARTBEAT, Amqp, Channel, serving_amqp
+from tests.support.waiting import wait_for
 
 HEADER = "x-sybline-sequence"
 
@@ -69,3 +70,47 @@ async def test_member_answers_heartbeats_only_on_request(has_asked: bool) -> Non
         (client := await amqp.connect(properties={"sybline.ping": has_asked})).write(HEARTBEAT)
         await client.channel()
         assert client.heartbeats == has_asked
+
+
+async def test_long_batch_is_committed_16_at_a_time(monkeypatch) -> None:
+    monkeypatch.setattr("sybline.amqp.linger._PAUSE_S", 3600)
+    async with serving_amqp() as amqp:
+        channel = await begin_long_batch(amqp)
+        commits = len(amqp.api.log.proposed)
+        await publish_one_by_one(amqp, channel, range(41, 56))
+        publish_numbered(channel, 56)
+        assert (await channel.receive())["delivery_tag"] == 56
+        assert len(amqp.api.log.proposed) == commits + 1
+
+
+async def test_pause_ends_a_long_batch_and_later_calls_do_not_linger(monkeypatch) -> None:
+    async with serving_amqp() as amqp:
+        channel = await begin_long_batch(amqp)
+        for number in range(41, 81):
+            publish_numbered(channel, number)
+            assert (await channel.receive())["delivery_tag"] == number
+            monkeypatch.setattr("sybline.amqp.linger._PAUSE_S", 3600)
+
+
+def publish_numbered(channel: Channel, number: int) -> None:
+    channel.publish("q", b"x", headers={HEADER: f"{'a' * 32}:{number:015}"})
+
+
+async def begin_long_batch(amqp: Amqp) -> Channel:
+    """Return a channel whose first 40 messages were sent without waiting, and are confirmed."""
+    channel = await amqp.channel()
+    await channel.call("queue.declare", queue="q", durable=True)
+    await channel.call("confirm.select")
+    amqp.api.log.released.clear()
+    await publish_one_by_one(amqp, channel, range(1, 41))
+    amqp.api.log.released.set()
+    assert [(await channel.receive())["delivery_tag"] for _ in range(2)] == [1, 40]
+    return channel
+
+
+async def publish_one_by_one(amqp: Amqp, channel: Channel, numbers: range) -> None:
+    """Send each message once the member has read the previous one, and expect it to store none yet."""
+    publisher = amqp.connection_of(channel.client).publisher
+    for count, number in enumerate(numbers, 1):
+        publish_numbered(channel, number)
+        await wait_for(lambda count=count: publisher.unstored == count, what="all of them wait", poll_s=0.001)

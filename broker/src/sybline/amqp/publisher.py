@@ -18,6 +18,7 @@ from sybline import limits
 from sybline.amqp.content import PendingPublish
 from sybline.amqp.context import Client
 from sybline.amqp.intake import InputBackpressure
+from sybline.amqp.linger import PipelineLinger
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import DUPLICATE_TEXT, RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.fields import decode_table, encode_table
@@ -196,9 +197,12 @@ class AmqpPublisher:
         self._is_closed = self.has_failed = False
         self._added = self._finished = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()  # With the count that each waits for.
+        self._linger = PipelineLinger(self.flush)
 
     def add(self, message: PendingPublish) -> None:
         """Queue a message. Call `flush` after the last one."""
+        if message.producer and self.unstored:
+            self._linger.on_pipelined()
         self._waiting.append(message)
         self._added += 1
         self._intake.waiting_bytes += message.held_bytes
@@ -220,8 +224,10 @@ class AmqpPublisher:
             await stored
 
     def flush(self) -> None:
-        """Propose the next batch, unless one is in flight."""
+        """Propose the next batch, unless one is in flight or more of its messages are about to arrive."""
         if self._in_flight or self._is_closed or not self._waiting:
+            return
+        if self._waiting[-1].producer and not self._waiters and self._linger.should_linger(len(self._waiting)):
             return
         batch = _Batch(self._client, self._waiting)
         self._in_flight = batch.messages
