@@ -154,3 +154,23 @@ async def test_forked_children_neither_repeat_nor_hide_tasks_of_their_parent() -
         assert scene.stored == 33
 
     await run_sender(program, addresses=1)
+
+
+async def test_rejected_calls_share_one_producer() -> None:
+    def program(scene: Scene) -> None:
+        scene.send(0)
+        for number in range(3):
+            with pytest.raises((MessageNacked, OperationalError), match="rejected the task"):
+                scene.task.apply_async([number], retry=False)
+        assert len({getattr(each, "producer", b"") for each in scene.amqp.api.log.proposed} - {b""}) == 1
+
+    await run_sender(program, room=1)
+
+
+async def test_celerys_sender_takes_a_plain_tuple_for_a_message() -> None:
+    def program(scene: Scene) -> None:
+        with scene.app.producer_or_acquire() as producer:
+            scene.app.amqp.send_task_message(producer, "job", tuple(scene.app.amqp.as_task_v2("id", "job")))
+        assert scene.stored == 1
+
+    await run_sender(program)

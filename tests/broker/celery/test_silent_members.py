@@ -1,6 +1,7 @@
 """Senders and workers leave a member that hangs, and wait for one that has announced an alarm."""
 
 import math
+import socket
 import threading
 import time
 from typing import Any
@@ -15,7 +16,7 @@ from sybline.celery import batch
 from sybline.client import job_failover
 from sybline.dramatiq import SyblineBroker, connections
 from sybline.replication.pressure import Resource, ResourceAlarm
-from tests.support.celery_apps import new_app
+from tests.support.celery_apps import new_app, url_of
 from tests.support.senders import KINDS, QUEUE, Scene, run_sender
 from tests.support.waiting import HANG_S
 
@@ -85,6 +86,21 @@ async def test_sender_waits_for_a_member_with_an_alarm_until_that_hangs_too(kind
         assert (moved, scene.stored) == ([0], 2)
 
     await run_sender(program, kind)
+
+
+@slow
+@short_limits
+async def test_task_that_fills_the_socket_waits_for_an_alarm_too() -> None:
+    def program(scene: Scene) -> None:
+        log = scene.amqp.api.log
+        with scene.app.connection_for_write(url_of(scene.amqp)) as connection:  # A proxy has more buffers.
+            connection.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+            log.short = ALARM
+            threading.Timer(1.5 * SILENCE_S, setattr, (log, "short", None)).start()
+            scene.task.apply_async(["x" * 3_000_000], connection=connection, retry=False)
+        assert scene.stored == 1
+
+    await run_sender(program)
 
 
 @slow

@@ -8,7 +8,7 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import Any
 
-from amqp.exceptions import RecoverableChannelError, RecoverableConnectionError
+from amqp.exceptions import AMQPError, RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import OperationalError
 from kombu.utils.url import parse_url
 
@@ -17,6 +17,10 @@ from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client import job_failover
 from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+
+
+class BlockedWriteError(TimeoutError):
+    """A write has timed out before the sender could read that its member has an alarm."""
 
 
 class _MarkedOptions(dict[str, Any]):
@@ -211,6 +215,14 @@ class WatchedConnection(Extension):
             self._loop_timer.cancel()
         self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
 
+    def drop_after_write(self) -> None:
+        """Drop the connection, which may be in the middle of a frame, after reading whether there is an alarm."""
+        with suppress(OSError, AMQPError):  # The caller reports the failed write.
+            self.sock.settimeout(0)
+            while not self.watch.is_blocked:
+                self._read_frame(0)
+        self.collect()
+
     def collect(self) -> None:
         if self.connected:
             with suppress(OSError):
@@ -230,7 +242,9 @@ def write_in_time(connection: WatchedConnection, write: Callable[..., object], o
     except (RecoverableConnectionError, RecoverableChannelError) as error:
         if not isinstance(cause := error.__context__, TimeoutError):
             raise
-        connection.collect()  # It may be in the middle of a frame.
+        connection.drop_after_write()
+        if watch.is_blocked and timeout_s == job_failover.RESPONSE_S:
+            raise BlockedWriteError(str(error)) from error
         if watch.is_blocked or (timeout_s == own_s and cause.errno is None):
             raise TimeoutError(str(error)) from error
         raise watch.leave("it has stopped reading") from error

@@ -27,7 +27,7 @@ class OutgoingTask:
     options: dict[str, Any] = field(default_factory=dict)  # The keywords of kombu's `Producer.publish`.
     state: Literal["unsent", "unconfirmed", "stored", "duplicate", "rejected"] = "unsent"
     position: int = 0  # In its batch.
-    has_backend: bool = False  # Whether its application stores results.
+    has_backend: bool = False  # Whether its application stores results. It is set only for a task that expires.
     is_debounced: bool = False
     is_revocable: bool = True  # The relay of an outbox repeats a task with its id, so it can be its own duplicate.
     eta: str = ""  # If the broker delays it.

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 from typing import Any, Final
 
 from kombu.exceptions import InconsistencyError, OperationalError
@@ -11,7 +12,7 @@ from kombu.transport.pyamqp import Channel
 
 from sybline.amqp_codec.extensions import DUPLICATE_TEXT
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
-from sybline.celery.application.connections import WatchedConnection, write_in_time
+from sybline.celery.application.connections import BlockedWriteError, WatchedConnection, write_in_time
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.task_headers import with_resend_key
 from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
@@ -100,12 +101,16 @@ class Pipeline:
 
     def add(self, task: OutgoingTask) -> None:
         """Publish a serialized task. Wait only if too many are unconfirmed. After an error, call only `abort`."""
-        declared, key = self._connection.declared_entities, task.options.get("correlation_id")
         # A declaration can close the channel. A return is recognized by its correlation id.
-        if key in self._open or any(hash(each) not in declared for each in task.options.get("declare") or ()):
+        if task.options.get("correlation_id") in self._open or self._find_undeclared(task):
             self.flush()
         self._take(task)
         self._run(UNCONFIRMED_MAX - 1)
+
+    def _find_undeclared(self, task: OutgoingTask) -> list[Any]:
+        """Read kombu's cache of declarations. kombu itself would first copy each queue and its exchange."""
+        declared = self._connection.declared_entities
+        return [each for each in task.options.get("declare") or () if hash(each) not in declared]
 
     def send(self, task: OutgoingTask) -> None:
         """Publish a single task, and wait for its confirm. After an error, Celery may call this again."""
@@ -142,8 +147,17 @@ class Pipeline:
     def abort(self) -> None:
         """Drop the connection if it may be blocked, or in the middle of a frame."""
         if any(each.state == "unconfirmed" for each in self._open.values()):
-            self._connection.collect()
-            self._producer.revive(self._connection)
+            self._drop_connection()
+        self._release_numbers()
+
+    def _drop_connection(self) -> None:
+        self._connection.collect()
+        self._producer.revive(self._connection)
+
+    def _release_numbers(self) -> None:
+        if self._numbers is not None and not any(each.number for each in self._open.values()):
+            self._number_pool.release(self._numbers)
+            self._numbers = None
 
     def _leave_member(self) -> None:
         """Drop the connection after the caller's own timeout. kombu's close would wait for the same confirm."""
@@ -173,6 +187,17 @@ class Pipeline:
         return bool(channel.watch.is_blocked or (error.errno is None and channel.unconfirmed))
 
     def _advance(self, open_max: int) -> None:
+        """Continue until at most `open_max` tasks are open. The wait for an alarm uses up no retry."""
+        began_s = monotonic()
+        while True:
+            try:
+                return self._write_and_read(open_max)
+            except BlockedWriteError:
+                if self._timeout_s is not None and monotonic() - began_s >= self._timeout_s:
+                    raise
+                self._drop_connection()
+
+    def _write_and_read(self, open_max: int) -> None:
         channel = self._ensure_channel()
         while self._has_refusals or self._unsent or len(self._open) > open_max or self._bytes > UNCONFIRMED_BYTES_MAX:
             if self._has_refusals and not channel.unconfirmed:
@@ -182,9 +207,7 @@ class Pipeline:
                 self._unsent.popleft()
             else:
                 channel.connection.drain_events(timeout=self._timeout_s)
-        if not self._open and self._numbers is not None:
-            self._number_pool.release(self._numbers)
-            self._numbers = None
+        self._release_numbers()
 
     def _ensure_channel(self) -> _ConfirmChannel:
         if self._channel is None or not self._channel.is_usable:
@@ -219,9 +242,8 @@ class Pipeline:
         task.state, channel.task, channel.on_return = "unconfirmed", task, self._producer.on_return
         usual, self._producer.channel = self._producer.channel, channel
         try:
-            self._producer.publish(
-                task.body, **(task.options_for(self._producer) | {"retry": False, "timeout": self._timeout_s})
-            )
+            own = {"retry": False, "timeout": self._timeout_s, "declare": self._find_undeclared(task)}
+            self._producer.publish(task.body, **(task.options_for(self._producer) | own))
         finally:
             self._producer.channel = usual
         channel.published += 1

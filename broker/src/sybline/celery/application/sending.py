@@ -12,6 +12,7 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from celery import Celery
+from celery.app.amqp import task_message
 from celery.utils.imports import instantiate
 
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
@@ -140,6 +141,8 @@ class _Amqp(Extension):
                 changed |= date_task(self.app, task.call, task.continued_request(self.app))
                 return send(_TaskProducer(self.app, task, message.headers, producer), name, message, *values, **changed)
 
+            if not hasattr(message, "headers"):  # Celery's sender takes any tuple.
+                message = task_message(*message)
             relayed = options.pop(outboxes.RELAYED_OPTION, None)
             if (task := _outgoing.get()) is not None and not task.id:
                 return send_as(task, is_relayed=False)
@@ -189,7 +192,8 @@ class _TaskProducer:
         if task.state == "unsent" or options.get("headers") is self._headers:
             task.body, task.options = body, options
             task.remove_eta()
-            task.has_backend = bool(self._app.backend_cls or self._app.conf.result_backend)
+            if options.get("expiration") is not None:  # Celery's settings are slow to read.
+                task.has_backend = bool(self._app.backend_cls or self._app.conf.result_backend)
             self._publish_task()
         elif task.state == "stored":  # A monitor would show a duplicate as pending forever.
             self._producer.publish(body, **options)
