@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
+from sybline.jobs.frameworks import DRAMATIQ_DELAYED, DRAMATIQ_FAILED
+
 _PUBLISH: Final = ("SubmitMessage", "SubmitBatchedMessages")
 _CONSUME: Final = ("GetMessages", "Ack", "BatchAck")
 ACTIONS: Final = {  # by grant
@@ -84,5 +86,5 @@ def _expand_direct(nodes: Sequence[str]) -> Iterator[_Part]:
 
 def _expand_dramatiq(queues: Sequence[str]) -> Iterator[_Part]:
     if queues:
-        yield ("CreateQueue", *_PUBLISH, *_CONSUME), [*queues, *_with_suffix(queues, ".DQ")]
-        yield ("CreateQueue",), _with_suffix(queues, ".XQ")
+        yield ("CreateQueue", *_PUBLISH, *_CONSUME), [*queues, *_with_suffix(queues, DRAMATIQ_DELAYED)]
+        yield ("CreateQueue",), _with_suffix(queues, DRAMATIQ_FAILED)

@@ -7,6 +7,7 @@ from typing import Any, Final
 from kombu.exceptions import ContentDisallowed, SerializationError
 from kombu.utils.json import loads
 
+from sybline.jobs.frameworks import CELERY
 from sybline.jobs.options import holds_key
 
 ETA_HEADER: Final = "x-sybline-eta"  # In place of `eta`, for a task that waits in the broker and never in a worker.
@@ -21,7 +22,7 @@ MALFORMED: Final = (
 
 def has_expiry_grace(headers: Mapping[str, Any]) -> bool:
     """Return whether an expired task stays for a worker to revoke. One with a key would have its successors dropped."""
-    return "task" in headers and not (headers.get("ignore_result") or holds_key(headers))
+    return CELERY.name in headers and not (headers.get("ignore_result") or holds_key(headers))
 
 
 def read_message(channel: Any, body: bytes, *, tag: str, redelivered: bool) -> Any:

@@ -7,5 +7,5 @@ work.
 handles logins and failover, and `publisher.py` and `subscription.py` run the streaming RPCs. `requester.py` builds
 request and reply on them. `compat.py` has the names of earlier versions.
 
-The modules `job_…` serve the connections of Celery and dramatiq, and import no gRPC.
+`job_failover.py` and `job_producers.py` serve the connections of Celery and dramatiq, and import no gRPC.
 """

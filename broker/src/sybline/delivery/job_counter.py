@@ -48,9 +48,8 @@ from sybline.telemetry.job_counts import (
 from sybline.telemetry.job_metrics import OTHERS, CountedJob
 from sybline.util.text import escape_controls
 
-ETA_MARGIN_MS: Final = (
-    2_000  # A job may be running this long before its ETA, since clocks differ and commits take time.
-)
+# A job may be running this long before its ETA, since clocks differ and commits take time.
+ETA_MARGIN_MS: Final = 2_000
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes, or 700 with a record. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
 _Holder: TypeAlias = tuple[QueueKey, bytes]

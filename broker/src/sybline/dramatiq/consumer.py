@@ -16,6 +16,7 @@ from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.dramatiq.headers import remaining_age_ms
 from sybline.dramatiq.middleware import is_worker_consumer
 from sybline.jobs import unknown_jobs
+from sybline.jobs.frameworks import DRAMATIQ, field_of
 from sybline.jobs.options import without_key
 from sybline.jobs.pacing import CopyPacer
 from sybline.util.error_texts import describe_error
@@ -48,7 +49,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         if UNIQUE_EXPIRES_HEADER in message.sybline_headers and remaining_age_ms(self.broker, message) == 0:
             message.sybline_headers = without_key(message.sybline_headers)  # A later call may have it by now.
         # A program that only moves messages need not know their actors, and neither does a delay queue's consumer.
-        if is_worker_consumer.get() and message.options.get("eta") is None:
+        if is_worker_consumer.get() and message.options.get(field_of(DRAMATIQ.eta)) is None:
             try:
                 self.broker.get_actor(message.actor_name)
             except ActorNotFound as error:

@@ -2,19 +2,18 @@
 
 import json
 from abc import ABC, abstractmethod
-from contextlib import suppress
-from datetime import datetime
 from typing import Any, Final
 
 import msgspec
 
 from sybline import limits
-from sybline.jobs.frameworks import BODY, ERROR_HEADER, FRAMEWORKS, OPTIONS, Framework, list_fields
+from sybline.jobs.frameworks import BODY, ERROR_HEADER, FRAMEWORKS, OPTIONS, Framework, field_of, list_fields
+from sybline.jobs.retries import read_counter
+from sybline.jobs.times import parse_time_s
 from sybline.jobs.tracebacks import read_error
 from sybline.util.text import cut_to_bytes
 
 _PARSED_BYTES_MAX: Final = 1 * limits.MIB  # Parsing a larger body would stall the member.
-_RETRIES_DIGITS_MAX: Final = 9
 _TIME_DIGITS_MAX: Final = 15
 
 
@@ -56,23 +55,19 @@ class JobContent(ABC):
         return self._json
 
     def _read(self, place: str, kinds: tuple[type, ...] = (str,)) -> str:
-        """Return the text at a place, or "". A field of the body must be of thin kinds."""
+        """Return the text at a place, or "". A field of the body must be of one of these kinds."""
         if not place.startswith((BODY, OPTIONS)):
             text = (place and self.header(place)) or ""
             return "" if text == "null" else text  # Spring sets null for an exception without a message.
         body = self._parse_body()
-        value = getattr(body if place.startswith(BODY) else body.options, place.partition(":")[2], None)
+        value = getattr(body if place.startswith(BODY) else body.options, field_of(place), None)
         return str(value) if type(value) in kinds else ""
 
     def _read_time_ms(self, place: str) -> int:
         text = self._read(place, (str, int, float))
         if place.startswith((BODY, OPTIONS)) and (whole := text.partition(".")[0]).isdecimal():
             return int(whole) if len(whole) <= _TIME_DIGITS_MAX else 0
-        if text:
-            with suppress(ValueError, OverflowError):  # A header may be anything.
-                time = datetime.fromisoformat(text)
-                return int(time.timestamp() * 1000) if time.tzinfo else 0
-        return 0
+        return int((parse_time_s(text) or 0) * 1000)
 
     def _find_framework(self) -> tuple[Framework, str]:
         """Return the message's framework, and the name of the job."""
@@ -94,8 +89,7 @@ class JobContent(ABC):
 
     def retries(self) -> int:
         """Return how often its framework has published the job again."""
-        text = self._read(self.framework().retries, (int,))
-        return int(text) if text.isdecimal() and len(text) <= _RETRIES_DIGITS_MAX else 0
+        return read_counter(self._read(self.framework().retries, (int,)))
 
     def eta_ms(self) -> int:
         """Return the Unix time before which a worker merely holds the job, or 0."""

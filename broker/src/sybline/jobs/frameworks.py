@@ -47,16 +47,25 @@ DRAMATIQ: Final = Framework(
     retry_bodies=(rb'\{"queue_name":(?>.*?\}, ?"options": ?\{).*?%b',),  # Its options follow the job's arguments.
     worker="dramatiq-{pid}@{host}",
 )
+# The suffixes of the queues that its workers declare. A deny covers them from state version 9 on (A-13).
+DRAMATIQ_DELAYED: Final = ".DQ"
+DRAMATIQ_FAILED: Final = ".XQ"
 SPRING: Final = Framework("__TypeId__", "message-id")
 AMQP: Final = Framework("type", "message-id")
 
 # The first framework whose name a message has applies, and otherwise the last.
 FRAMEWORKS: Final = (CELERY, TASKIQ, DRAMATIQ, SPRING, AMQP)
-# Replicated rules read `name`, `retries` and `retry_bodies` of these, so a change needs a new state version (F-22).
+# `retries.py` has replicated rules for the `name`, `retries` and `retry_bodies` of these.
+# So a change needs a new state version (F-22).
 KNOWN_TO_VERSION_9: Final = (CELERY, TASKIQ, DRAMATIQ)
+
+
+def field_of(place: str) -> str:
+    """Return the name of a place without its mark."""
+    return place.rpartition(":")[2]
 
 
 def list_fields(part: str, mark: str = "") -> list[str]:
     """Return the names that frameworks have for a part, such as "eta". With a mark, only those in such a place."""
     places = (getattr(each, part) for each in FRAMEWORKS)
-    return sorted({place.rpartition(":")[2] for place in places if place and place.startswith(mark)})
+    return sorted({field_of(place) for place in places if place and place.startswith(mark)})

@@ -1,7 +1,10 @@
 """Says which AMQP connections belong to one worker, since the protocol names no process."""
 
 import re
+from hashlib import blake2b
 from typing import Final, NamedTuple
+
+from msgspec import msgpack
 
 from sybline.jobs.frameworks import FRAMEWORKS
 
@@ -9,7 +12,10 @@ _NAMES: Final = [each.worker.format(pid="(?P<pid>[1-9][0-9]*)", host="(?P<host>.
 
 
 class WorkerId(NamedTuple):
-    """What all connections of one worker have in common. Several processes may share it; see `names_worker`."""
+    """What all connections of one worker have in common. Several workers may share it.
+
+    That is enough for a drain, which must miss no connection.
+    """
 
     host: str
     user: str
@@ -19,13 +25,16 @@ class WorkerId(NamedTuple):
         return cls(address.rpartition(":")[0], user)
 
 
-def names_worker(client: str) -> bool:
-    """Return whether a connection's name, like `celery@host`, tells its worker from others with the same id.
+def identify_worker(address: str, user: str, vhost: int, client: str) -> bytes | None:
+    """Narrow a `WorkerId` by a connection's name like `celery@host`. Return None if it has no such name.
 
-    A drain ignores this, because it must miss no connection. The search for poison jobs must join no foreign one. It
-    is replicated from state version 9 on, and so are this rule and `WorkerId.of` (N-11).
+    The search for poison jobs must join no foreign connection, so it takes an unnamed one for a worker of its own.
+    Members store the result from state version 9 on (N-11), so a change here or in `WorkerId.of` needs a new one.
     """
-    return "@" in client
+    if "@" not in client:
+        return None
+    worker = WorkerId.of(address, user)
+    return blake2b(msgpack.encode((worker.user, vhost, worker.host, client)), digest_size=16).digest()
 
 
 def find_process(client: str) -> tuple[str, str] | None:

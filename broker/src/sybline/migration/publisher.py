@@ -12,6 +12,7 @@ import amqp
 from sybline import limits
 from sybline.amqp_codec.fields import MalformedData, encode_table, split_table
 from sybline.amqp_codec.properties import DELIVERY_COUNT_HEADER, ORIGIN_HEADER, join_properties, split_properties
+from sybline.jobs.frameworks import CELERY
 from sybline.migration.connection import BrokerConnection, ChannelClosed, Message
 
 _EXCHANGE_PREFIX: Final = "moved."
@@ -82,7 +83,7 @@ class QueuePublisher:
         with self._connection.use_client() as client:
             for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:
                 with suppress(MalformedData):  # `publish` reports it.
-                    if "task" in split_table(split_properties(each.properties).get("headers", b"")):
+                    if CELERY.name in split_table(split_properties(each.properties).get("headers", b"")):
                         found.add((each.method.exchange, _build_publish_arguments(client, queue, each)[1]))
         return {(old or _DEFAULT, new or _DEFAULT) for old, new in found if old != new}
 

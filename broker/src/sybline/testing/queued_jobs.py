@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from sybline.client.headers import Headers
 from sybline.client.job_values import StoredJob
+from sybline.jobs.frameworks import CELERY, DRAMATIQ, field_of
 
 STATES: Final = ("waiting", "scheduled", "running", "retrying", "failed")
 
@@ -49,14 +50,14 @@ class Job:
 
     @cached_property
     def _call(self) -> Any:
-        if "task" in self.headers:
+        if CELERY.name in self.headers:
             from kombu import Message
 
             kind, encoding = self.headers["content-type"], self.headers["content-encoding"]
             options = {"content_type": kind, "content_encoding": encoding, "accept": {kind}}
             args, kwargs, _ = Message(self.body, headers=dict(self.headers), **options).decode()
             return {"args": args, "kwargs": kwargs}
-        if b'"actor_name"' in self.body:
+        if f'"{field_of(DRAMATIQ.name)}"'.encode() in self.body:
             import dramatiq
 
             return dramatiq.get_encoder().decode(self.body)

@@ -78,3 +78,10 @@ def explain_invisible_character_near(content: bytes, line: int) -> str:
     """Return a hint about an invisible character on a parse error's line or the one before, ignoring comments."""
     lines = content.decode("utf-8-sig").splitlines()[max(0, line - 1) : line + 1]
     return explain_invisible_character("\n".join(each.partition(" #")[0] for each in lines))
+
+
+def as_text(value: object) -> str:
+    """Return the value of a header as text, or "" for none."""
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    return "" if value is None else str(value)

@@ -12,6 +12,7 @@ from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQU
 from sybline.celery.envelope import has_expiry_grace
 from sybline.celery.transport.notices import log_once
 from sybline.client.publish_options import PublishKeywords
+from sybline.jobs.frameworks import CELERY
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.queue_options.advice import unit_warnings
 from sybline.queue_options.flow_keys import (
@@ -71,7 +72,7 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
     """
     options: PublishKeywords = {}
     properties, headers = message["properties"], message["headers"]
-    if headers.get("eta"):  # The worker waits for the rest, so the delay can be one that every release accepts.
+    if headers.get(CELERY.eta):  # The worker waits for the rest, so the delay can be one that every release accepts.
         delay_s = min(delay_s, limits.FORMER_DELAY_MS_MAX / 1000)
     if delay_s > 0:
         options["delay"] = delay_s
@@ -93,7 +94,7 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
 def _read_rule_headers(headers: Mapping[str, Any]) -> Any:
     """Return the option `headers` with a task's own rule of uniqueness and its schedule, which the broker validates."""
     names: tuple[str, ...] = () if headers.get(UNIQUE_KEY_HEADER) is None else UNIQUE_RULE_HEADERS
-    if SCHEDULE_HEADER in headers and not headers.get("retries"):
+    if SCHEDULE_HEADER in headers and not headers.get(CELERY.retries):
         names += SCHEDULE_HEADERS
     given = {name: str(headers[name]) for name in names if headers.get(name) is not None}
     return given and {"headers": given}

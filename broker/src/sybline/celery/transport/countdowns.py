@@ -4,16 +4,16 @@ A task that waits in a worker takes one of at most 10,000 prefetch slots, and it
 """
 
 from collections.abc import Mapping
-from contextlib import suppress
-from datetime import datetime
 from typing import Any, Final
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER
-from sybline.celery.envelope import ETA_HEADER, MALFORMED
+from sybline.celery.envelope import ETA_HEADER
 from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
 from sybline.client.queue_info import QueueInfo
 from sybline.clock import Clock, SystemClock
+from sybline.jobs.frameworks import CELERY
+from sybline.jobs.times import parse_time_s
 
 HELD_S: Final = 600.0  # A task that is due later waits in its queue.
 HELD_MAX: Final = PREFETCH_MAX // 2  # With more unacked messages, a consumer requeues every task that is not due.
@@ -27,19 +27,16 @@ _HARMLESS_OPTIONS: Final = {
 clock: Clock = SystemClock()
 
 
-def seconds_until_due(headers: Mapping[str, Any]) -> float:
+def seconds_until_due(headers: Mapping[str, Any], header: str = CELERY.eta) -> float:
     """Return the seconds until a task's eta, or 0 if it is due or has no timezone-aware eta."""
-    with suppress(*MALFORMED):
-        eta = datetime.fromisoformat(headers["eta"])
-        return 0.0 if eta.tzinfo is None else max(0.0, eta.timestamp() - clock.wall_ms() / 1000)
-    return 0.0
+    eta_s = parse_time_s(headers.get(header)) if isinstance(headers, Mapping) else None  # An envelope may be malformed.
+    return 0.0 if eta_s is None else max(0.0, eta_s - clock.wall_ms() / 1000)
 
 
 def seconds_in_broker(headers: Mapping[str, Any]) -> float:
     """Return the delay of a task from `setup`. Only that has known the zone of an eta without one."""
-    with suppress(*MALFORMED):
-        if datetime.fromisoformat(headers[ETA_HEADER]).tzinfo is not None:
-            return seconds_until_due({"eta": headers[ETA_HEADER]})
+    if parse_time_s(headers.get(ETA_HEADER)) is not None:
+        return seconds_until_due(headers, ETA_HEADER)
     return float(headers.get(DELAY_HEADER, 0)) / 1000
 
 

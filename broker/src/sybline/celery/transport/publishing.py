@@ -24,6 +24,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.publish_options import PublishKeywords
+from sybline.jobs.frameworks import CELERY
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
@@ -87,9 +88,9 @@ class Publisher:
 
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
         """Return the broker-side delay for a task's eta, or 0 if the task is due soon and may wait in a worker."""
-        if ETA_HEADER in (headers := message["headers"]) and not headers.get("eta"):
+        if ETA_HEADER in (headers := message["headers"]) and not headers.get(CELERY.eta):
             return countdowns.seconds_in_broker(headers)
-        due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
+        due_in_s = countdowns.seconds_until_due(headers) if CELERY.name in headers else 0.0
         may_hold = 0 < due_in_s <= countdowns.HELD_S and countdowns.may_task_wait_in_worker(message["headers"])
         if may_hold and self._declarations.can_hold_until_eta(broker, exchange, routing_key):
             return 0.0

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.jobs.frameworks import CELERY
+from sybline.jobs.retries import has_copied_headers
 from sybline.jobs.schedule_headers import (
     CATCH_UP_HEADER,
     CLAIM_HEADER,
@@ -21,8 +22,8 @@ from sybline.jobs.schedule_headers import (
     SCHEDULER_HEADER,
 )
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, header_finder, header_reader
-from sybline.state_machine.metadata.unique_rules import as_text, read_flag
-from sybline.util.text import cut_to_bytes
+from sybline.state_machine.metadata.unique_rules import read_flag
+from sybline.util.text import as_text, cut_to_bytes
 
 SCHEDULE_NAME: Final = SCHEDULE_HEADER.encode()
 # Both headers' names contain this, so that one search of each message rules out both on the fast path.
@@ -63,9 +64,7 @@ def read_occurrence(stored: bytes, *, with_claims: bool = False) -> Occurrence |
         return None
     try:
         find = header_reader(stored)
-        # A retry or a republished dead letter has copied its job's headers.
-        is_copy = as_text(find(CELERY.retries)) not in ("", "0") or find("x-death")
-        return None if is_copy else parse_occurrence(find, with_claims=with_claims)
+        return None if has_copied_headers(find) else parse_occurrence(find, with_claims=with_claims)
     except ValueError:  # Adapters reject such headers.
         return None
 

@@ -12,7 +12,9 @@ from sybline.amqp_codec.properties import (
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
-from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key, header_finder
+from sybline.jobs import retries
+from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME, hash_unique_key, header_finder, read_values
+from sybline.util.text import as_text
 
 _PREFIX: Final = b"x-unique-"
 REPLACE_NAME: Final = UNIQUE_REPLACE_HEADER.encode()
@@ -31,7 +33,7 @@ class UniqueRule(NamedTuple):
     replaces: bool = False
     is_carried: bool = True  # A delay queue keeps the key for the next queue. Before state version 8, none did.
     is_listed: bool = False  # Every queue notes the key, for a cancel or a replacement.
-    has_run: bool | None = None  # What a counter in its headers suggests, if it has one; see `retry_marks.py`.
+    has_run: bool | None = None  # What a counter in its headers suggests, if it has one; see `jobs/retries.py`.
     expires_ms: int | None = None  # So long after its publish, the message takes its key only while it is leased.
     # Only a holding queue reads these two; see `delayed_routes.py`.
     route_digest: bytes = b""
@@ -60,6 +62,20 @@ def read_unique_rule(stored: bytes) -> UniqueRule | None:
         return parse_rule(header_finder(stored), digest) if _PREFIX in stored else UniqueRule(digest)
     except ValueError:  # Adapters reject these headers, except in a message that another broker has accepted.
         return UniqueRule(digest)
+
+
+def as_retry(rule: UniqueRule) -> UniqueRule:
+    """Return the rule that a message would have with `x-unique-retry`."""
+    return rule._replace(is_retry=True, replaces=False)
+
+
+def apply_counters(rule: UniqueRule, stored: bytes) -> UniqueRule:
+    """Return a rule with what the headers of its message say about earlier attempts."""
+    if rule.is_retry or not retries.may_have_counter(stored):
+        return rule
+    if (is_retry := retries.has_retry_headers(header_finder(stored))) is not None:
+        return as_retry(rule) if is_retry else rule._replace(has_run=False)
+    return rule._replace(has_run=True) if retries.seems_to_have_run(read_values(stored).headers) else rule
 
 
 def add_expiry(rule: UniqueRule, stored: bytes) -> UniqueRule:
@@ -115,10 +131,3 @@ def read_flag(find: Callable[[str], object], name: str) -> bool:
     if (flag := _FLAGS.get(as_text(find(name)).lower())) is None:
         raise ValueError(f"invalid header {name}: it must be true or false")
     return flag
-
-
-def as_text(value: object) -> str:
-    """Return the value of a header as text, or "" for none."""
-    if isinstance(value, bytes):
-        return value.decode(errors="replace")
-    return "" if value is None else str(value)

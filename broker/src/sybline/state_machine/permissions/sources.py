@@ -1,11 +1,9 @@
 """Finds whose messages are in a queue that Sybline has created by itself, so that a deny covers them there (A-13)."""
 
 from collections.abc import Iterator
-from typing import Final
 
+from sybline.jobs.frameworks import DRAMATIQ_DELAYED, DRAMATIQ_FAILED
 from sybline.state_machine.vhosts.vhost import Vhost
-
-_DRAMATIQ_SUFFIXES: Final = (".XQ", ".DQ")  # Its workers declare these two for the failed and the delayed jobs.
 
 
 def list_sources(vhost: Vhost, name: str) -> Iterator[str]:
@@ -17,7 +15,7 @@ def list_sources(vhost: Vhost, name: str) -> Iterator[str]:
     elif queue.delays_for:
         yield queue.delays_for
         yield from _list_bound_queues(vhost, queue.delays_for)
-    elif name.endswith(_DRAMATIQ_SUFFIXES):
+    elif name.endswith((DRAMATIQ_FAILED, DRAMATIQ_DELAYED)):
         yield name.rpartition(".")[0]
 
 

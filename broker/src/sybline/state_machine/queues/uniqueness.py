@@ -7,9 +7,8 @@ from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.metadata import retry_marks
 from sybline.state_machine.metadata.header_values import hash_unique_key
-from sybline.state_machine.metadata.unique_rules import UniqueRule, add_expiry, read_unique_rule
+from sybline.state_machine.metadata.unique_rules import UniqueRule, add_expiry, apply_counters, read_unique_rule
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.digest_table import DigestRow, DigestTable
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -32,7 +31,7 @@ def read_rule(state: State, stored: bytes) -> UniqueRule | None:
         return UniqueRule(digest, is_carried=False) if digest else None
     rule = read_unique_rule(stored)
     if rule and state.version >= versions.RECOGNIZED_RETRIES:
-        rule = retry_marks.apply_counters(rule, stored)
+        rule = apply_counters(rule, stored)
     if rule and state.version >= versions.KEY_EXPIRY:
         rule = add_expiry(rule, stored)
     return rule._replace(is_listed=True) if rule and state.version >= versions.LISTED_KEYS else rule

@@ -1,13 +1,13 @@
-"""Finds the retries in a publish that their headers alone do not show, so that no queue drops them (F-22)."""
+"""Applies `jobs/retries.py` to the bodies of a publish and to delay queues, so that no queue drops a retry (F-22)."""
 
 from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 
 from sybline import limits
+from sybline.jobs.retries import is_retry_body, may_have_retry_body
 from sybline.state_machine import versions
 from sybline.state_machine.commands.messages import EnqueueFrame, uniform_size_runs
-from sybline.state_machine.metadata import retry_marks
-from sybline.state_machine.metadata.unique_rules import UniqueRule
+from sybline.state_machine.metadata.unique_rules import UniqueRule, as_retry
 from sybline.state_machine.queues import uniqueness
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import target_queues
 from sybline.state_machine.queues.queue import Queue
@@ -17,10 +17,10 @@ from sybline.state_machine.state import State
 def find_in_bodies(state: State, command: EnqueueFrame) -> set[int]:
     """Return the numbers of the messages whose bodies count a retry."""
     found: set[int] = set()
-    if state.version >= versions.RECOGNIZED_RETRIES and retry_marks.may_have_retry_body(command.bodies):
+    if state.version >= versions.RECOGNIZED_RETRIES and may_have_retry_body(command.bodies):
         start = 0
         for number, size in enumerate(run.size_bytes for run in uniform_size_runs(command) for _ in range(run.count)):
-            if retry_marks.is_retry_body(command.bodies[start : start + size]):
+            if is_retry_body(command.bodies[start : start + size]):
                 found.add(number)
             start += size
     return found
@@ -32,7 +32,7 @@ def mark(
     """Yield the (count, rule) runs of the messages from `first` on, with the result of `find_in_bodies`."""
     for count, rule in rules:
         for is_retry, same in groupby(range(first, first + count), retries.__contains__):
-            yield len(list(same)), retry_marks.as_retry(rule) if rule and is_retry else rule
+            yield len(list(same)), as_retry(rule) if rule and is_retry else rule
         first += count
 
 

@@ -1,12 +1,9 @@
-"""Groups consumers into workers: the client processes whose messages are lost together (N-11, ADR-0060)."""
+"""Lists the sessions and the leases of a worker, as `jobs/workers.py` defines one (N-11, ADR-0060)."""
 
 from collections.abc import Iterable, Iterator
-from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from msgspec import msgpack
-
-from sybline.jobs.workers import WorkerId, names_worker
+from sybline.jobs.workers import identify_worker
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.queues.leases import requeuing
@@ -34,13 +31,11 @@ def isolates_suspects(state: State, queue: Queue) -> bool:
 
 
 def identify_by_login(state: State, login: bytes) -> bytes:
-    """Return the worker of a client's session. A name like `celery@host` joins the connections of a host."""
+    """Return the worker of a client's session."""
     session = state.sessions.get(login)
-    if session is None or (connection := session.connection) is None or not names_worker(connection.client):
+    if session is None or (connection := session.connection) is None:
         return login
-    worker = WorkerId.of(connection.address, session.user)
-    named = worker.user, session.vhost, worker.host, connection.client
-    return blake2b(msgpack.encode(named), digest_size=16).digest()
+    return identify_worker(connection.address, session.user, session.vhost, connection.client) or login
 
 
 def identify(state: State, consumer: bytes, login: bytes = b"") -> bytes:
