@@ -73,10 +73,10 @@ class ReplaceJob(Struct, gc=False):
         name, ceiling = self.queue.name, who.grants.grant_unless_denied(Action.PURGE_QUEUE)
         if who.state.version < versions.WORKERS_REPLACE_JOBS or self.queue.delays_for or self.queue.dead_letter_of:
             return False
+        if ceiling is None or ceiling.denies(name) or who.check_sources(Action.PURGE_QUEUE, name):
+            return False
         may_consume = not any(Consume(name, each).check(who) for each in (Action.GET_MESSAGES, Action.BATCH_ACK))
-        return (
-            may_consume and who.may(Action.CREATE_QUEUE, on=name) and ceiling is not None and not ceiling.denies(name)
-        )
+        return may_consume and who.may(Action.CREATE_QUEUE, on=name)
 
 
 class AddToQueue(Struct, gc=False):

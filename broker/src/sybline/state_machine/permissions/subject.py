@@ -58,9 +58,9 @@ class Subject(Struct, gc=False):
         `needs` lists the configure, write or read permissions that RabbitMQ's regexes must grant. `by_roles` is a
         precomputed result of the role check. By default both are derived from `action` and `name`.
         """
-        return self.check_name(action, name, needs, by_roles) or self._check_sources(action, name)
+        return self.check_name(action, name, needs, by_roles) or self.check_sources(action, name)
 
-    def _check_sources(self, action: Action, name: str) -> Verdict:
+    def check_sources(self, action: Action, name: str) -> Verdict:
         """Deny an action on a queue that has the messages of a denied one, unless a role names it exactly (A-13)."""
         ceiling = self.grants.grant_unless_denied(action)
         if ceiling is None or ceiling.is_unlimited or action not in _INHERITED:
