@@ -9,12 +9,11 @@ import msgspec
 from sybline import limits
 from sybline.jobs.frameworks import BODY, ERROR_HEADER, FRAMEWORKS, OPTIONS, Framework, field_of, list_fields
 from sybline.jobs.retries import read_counter
-from sybline.jobs.times import parse_time_s
+from sybline.jobs.times import parse_time_ms
 from sybline.jobs.tracebacks import read_error
 from sybline.util.text import cut_to_bytes
 
 _PARSED_BYTES_MAX: Final = 1 * limits.MIB  # Parsing a larger body would stall the member.
-_TIME_DIGITS_MAX: Final = 15
 
 
 def _define_object(mark: str, **others: Any) -> Any:
@@ -64,10 +63,7 @@ class JobContent(ABC):
         return str(value) if type(value) in kinds else ""
 
     def _read_time_ms(self, place: str) -> int:
-        text = self._read(place, (str, int, float))
-        if place.startswith((BODY, OPTIONS)) and (whole := text.partition(".")[0]).isdecimal():
-            return int(whole) if len(whole) <= _TIME_DIGITS_MAX else 0
-        return int((parse_time_s(text) or 0) * 1000)
+        return parse_time_ms(self._read(place, (str, int, float)), is_in_body=place.startswith((BODY, OPTIONS)))
 
     def _find_framework(self) -> tuple[Framework, str]:
         """Return the message's framework, and the name of the job."""
