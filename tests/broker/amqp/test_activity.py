@@ -84,6 +84,16 @@ async def publish(channel: Channel, *keys: str, **arguments: Any) -> None:
     await channel.call("basic.qos")  # It waits for the publishes.
 
 
+async def test_connections_are_listed_although_a_channel_asks_for_endless_slots(
+    amqp: Amqp, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await (await amqp.channel()).call("queue.declare", queue="amq.sybline.slots", arguments={"slots": 2**40})
+    monkeypatch.setattr(activity, "_TICK_S", 0.005)
+    amqp.api.log.advance(5)
+    await wait_for(lambda: amqp.api.polls.activity._values, what="the periodic report")
+    assert (await cluster.connections())[0].channels[0].shared_prefetch == 2**32 - 1
+
+
 async def test_channels_at_another_member_are_listed_after_its_next_report(
     amqp: Amqp, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+_SLOTS_MAX: Final = 2**32 - 1  # The list of connections can show no more, but an AMQP argument can be larger.
 _RECHECK_S: Final = 0.01  # Nothing reports that another worker has taken the messages for which slots were kept.
 
 
@@ -45,7 +46,7 @@ class SharedCredit:
     def set_slots(self, slots: int, order: Sequence[str], revision: int) -> None:
         """Limit the consumers to a worker's slots, which may be 0. A free one goes to the first queue of `order`."""
         if revision > self.revision:
-            self.limit, self.revision = slots, revision
+            self.limit, self.revision = min(slots, _SLOTS_MAX), revision
             self._ranks = {queue: rank for rank, queue in enumerate(dict.fromkeys(order))}
             self.on_credit_freed()
 
