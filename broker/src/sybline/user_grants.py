@@ -1,9 +1,11 @@
 """The short grants of a SyblineUser and of `sybline users`, and the permissions of a role that they stand for."""
 
+import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
+from sybline import limits
 from sybline.jobs.frameworks import DRAMATIQ_DELAYED, DRAMATIQ_FAILED
 
 _PUBLISH: Final = ("SubmitMessage", "SubmitBatchedMessages")
@@ -30,6 +32,7 @@ EXTRAS: Final[Mapping[str, _Part]] = {
 }
 _DIRECT_EXCHANGE: Final = "C.dq2"
 _PAIRS_CHARACTERS_MAX: Final = 6_000  # Their number is quadratic, and a role has a largest size.
+_NAMES_BYTES_MAX: Final = limits.ROLE_DOCUMENT_BYTES_MAX - limits.KIB  # The rest is for the role's name and actions.
 # Those of remote control and of events, with Celery's default names. Over sybline://, the queues have a prefix.
 _CELERY_EXCHANGES: Final = ("celery.pidbox", "reply.celery.pidbox", "celeryev")
 _CELERY_QUEUES: Final = ("*.celery.pidbox", "celeryev.*", "temporary/*.celery.pidbox", "temporary/celeryev.*")
@@ -42,6 +45,13 @@ def expand_grants(grants: Mapping[str, Any]) -> dict[str, list[str]]:
     parts += _expand_direct(grants.get(CELERY_DIRECT) or ())
     parts += [EXTRAS[name] for name in grants.get(CELERY_EXTRAS) or ()]
     parts += _expand_dramatiq(grants.get(DRAMATIQ) or ())
+    # A grant that fitted into a role in release 0.9.0 must still fit.
+    allowed = _merge([*parts, *_expand_celery_additions(grants.get(CELERY) or ())])
+    size = sum(len(json.dumps(",allow:".join(names))) for names in allowed.values())
+    return allowed if size <= _NAMES_BYTES_MAX else _merge(parts)
+
+
+def _merge(parts: Sequence[_Part]) -> dict[str, list[str]]:
     allowed: dict[str, list[str]] = {}
     for actions, names in parts:
         for action in actions:
@@ -54,13 +64,17 @@ def _expand_celery(queues: Sequence[str]) -> Iterator[_Part]:
         return
     # Celery gives a queue an exchange and a routing key of the same name. A prefix covers those already.
     keys = [f"{each}/{each}" for each in queues if not each.endswith("*")]
-    keys += _list_pairs(queues)
     keys += [f"{each}/*" for each in _CELERY_EXCHANGES]
     yield _PUBLISH, [*queues, *keys]
     yield _CONSUME, [*queues, *_CELERY_QUEUES]
     yield ("CreateQueue",), [*queues, *_CELERY_QUEUES, *_CELERY_EXCHANGES]
     yield ("AddRoutingKey",), [*queues, *_CELERY_QUEUES, *keys]
     yield ("DeleteQueue", "PurgeQueue"), _CELERY_QUEUES
+
+
+def _expand_celery_additions(queues: Sequence[str]) -> Iterator[_Part]:
+    if queues:
+        yield ("AddRoutingKey", *_PUBLISH), list(_list_pairs(queues))
 
 
 def _list_pairs(queues: Sequence[str]) -> Iterator[str]:
