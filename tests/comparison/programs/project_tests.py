@@ -49,3 +49,9 @@ def test_routed_task(request, clock, is_worker_first):
         vhost.wait_for_jobs(report.name, count=0, timeout=5)
         with pytest.raises(ValueError, match=r"did you mean 'project\.report'"):
             vhost.wait_for_jobs("report", count=0)
+        vhost.strict_names = True
+        for call in (vhost.jobs, vhost.run_now, lambda name: vhost.wait_for_jobs(name, count=0)):
+            with pytest.raises(ValueError, match="known_names"):
+                call("billing.charge")
+        vhost.known_names.add("billing.charge")
+        assert vhost.jobs("billing.charge") == []

@@ -12,10 +12,10 @@ class JobNames:
         self.seen: set[str] = set()  # Those of the jobs that the test has sent or listed.
         self.registries: list[Callable[[], Iterable[str]]] = []  # Each lists an application's tasks or actors.
 
-    def check(self, name: str, *, is_strict: bool = True) -> None:
+    def check(self, name: str, *, is_strict: bool = True, allows_foreign: bool = True) -> None:
         """Raise ValueError if a name is wrong. Warn if it is unknown, but may be that of another application's job.
 
-        Without `is_strict`, only the short form of a known name is wrong.
+        Without `is_strict`, only the short form of a known name is wrong. Without `allows_foreign`, any unknown one is.
         """
         if name in self.seen or any(name in read() for read in self.registries):
             return
@@ -27,7 +27,7 @@ class JobNames:
         text += " If it is another application's, add it to `sybline_vhost.known_names`."
         packages = {each.partition(".")[0] for each in own} - {"celery"}
         is_own = name.partition(".")[0] in packages if "." in name else bool(packages)
-        if full or (is_strict and is_own):
+        if full or (is_strict and is_own) or not allows_foreign:
             raise ValueError(text)
         if self.registries:
             warnings.warn(text, stacklevel=3)

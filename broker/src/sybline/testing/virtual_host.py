@@ -33,6 +33,7 @@ class VirtualHost:
         amqp_url: Its URL for AMQP clients, with the administrator's login.
         url: The same for `sybline.connect`, and for Celery's transport `sybline://`.
         known_names: A set to which a test can add the job names of other applications.
+        strict_names: Set it to True, and an unknown name raises `ValueError` even if it may be another application's.
     """
 
     def __init__(self, member: FixtureMember, stack: ExitStack) -> None:
@@ -43,6 +44,7 @@ class VirtualHost:
         self._stack, self._loop = stack, LoopThread(RealTimeLoop)
         self._names, self._workers = JobNames(), list[ThreadWorkers]()
         self.known_names = self._names.seen
+        self.strict_names = False
         # grpcio would take its deadlines from the wall clock, which a test may have set back.
         self._connection = Connection(
             Access((member.address,), *login), timeout_s=_TIMEOUT_S, call_s=_TIMEOUT_S, open_channel=Http2Channel
@@ -81,7 +83,7 @@ class VirtualHost:
         """
         found = self._find_jobs(name, state)
         if name is not None:
-            self._names.check(name)
+            self._names.check(name, allows_foreign=not self.strict_names)
         return found
 
     def _find_jobs(self, name: str | None, state: str | None) -> list[Job]:
@@ -107,7 +109,7 @@ class VirtualHost:
             # Queues are read one by one, so a single pass can miss a job that moves between them.
             if len(found := self._find_jobs(name, state)) == count == before:
                 if name is not None:
-                    self._names.check(name)
+                    self._names.check(name, allows_foreign=not self.strict_names)
                 return found
             before = len(found)
             if before != count and poll and poll % _POLLS_BEFORE_ROUTED == 0:
@@ -130,7 +132,7 @@ class VirtualHost:
         wanted: dict[str, Any] = {"states": ("scheduled", "delayed")} if name is None else {"job": name}
         released = sum(self._loop.run(self._broker.run_now, queue, **wanted) for queue in self._list_queues())
         if name is not None and not released:
-            self._names.check(name, is_strict=False)
+            self._names.check(name, is_strict=False, allows_foreign=not self.strict_names)
         return released
 
     async def _read_jobs(self, queue: str) -> list[Job]:
