@@ -48,6 +48,10 @@ class AckQueue:
             self.flush_outside_loop()
             return
         self._hub.call_soon(self._flush)
+        self.wake_loop()
+
+    def wake_loop(self) -> None:
+        """End the loop's sleep, from any thread."""
         if self._wake_sockets and threading.get_ident() != self._loop_thread:
             with suppress(BlockingIOError):  # The loop has been woken already.
                 self._wake_sockets[1].send(b"\0")

@@ -14,6 +14,7 @@ from kombu.message import Message
 
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
+from sybline.celery.application.background import BackgroundCalls
 from sybline.celery.application.given_up import fail_message
 from sybline.celery.application.job_queues import JobQueues, is_temporary
 from sybline.celery.application.requests import JobRequest, current_consumer
@@ -41,6 +42,7 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
         if (link := link_of(consumer.connection)) is not None:
             link.check_broker(consumer.connection.default_channel)
         _drop_forgotten_requests(consumer)
+        consumer.background.start()
         consumer.slots = Slots(consumer)
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if isinstance(link, AmqpLink) and consumer.hub is None:
@@ -49,6 +51,7 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
         consumer.unknown_tasks.stop()
+        consumer.background.stop()
 
 
 def _drop_forgotten_requests(consumer: Any) -> None:
@@ -91,6 +94,7 @@ class JobConsumer(StoppingConsumer):
         self.link = link_of(options["app"].connection_for_read())
         self.acks = AckQueue(options["hub"])
         self.keepalive = Keepalive(self.acks)
+        self.background = BackgroundCalls(self)
         self.unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
         self.job_queues = JobQueues(self, options["app"])

@@ -1,9 +1,10 @@
 """Extends the `Request` class of each task, so that a failed task is a dead letter with its error."""
 
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
 from billiard.einfo import ExceptionWithTraceback
@@ -34,11 +35,13 @@ class JobRequest(Extension):
     _error_text = ""  # Set while Celery handles a failure.
     _is_ack_due = False
     _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
+    _postponed: tuple[Callable[[], object], ...] = ()  # The handlers that wait for the unique key to be freed.
     id: str
     task: Any
     message: Any
     expires: Any
     acknowledged: bool
+    store_errors: bool
     request_dict: dict[str, Any]
 
     def __init__(self, *values: Any, **options: Any) -> None:
@@ -69,20 +72,64 @@ class JobRequest(Extension):
             return "redriven"
         return "unique" if UNIQUE_EXPIRES_HEADER in self.message.headers and not self._inherited.chord else ""
 
+    def _after_key(self, handle: Callable[[], object], *, stores_result: bool = True) -> Any:
+        """Call a handler once the unique key is free, if it stores a result. The loop does not wait for that commit."""
+        is_nested = self._error_text or self._ack_error  # The outer handler decides on the ack when this one returns.
+        if self._postponed:
+            self._postponed += (handle,)
+        elif stores_result and not is_nested and self.store_errors and (free := result_keys.take_freeing(self)):
+            self._postponed = (handle,)
+            state.task_ready(self)  # Otherwise a revocation could end it again, and kill its process's next task.
+            self._job_consumer.background.run(free, self._run_postponed)
+        else:
+            return handle()
+        return None
+
+    def _run_postponed(self) -> None:
+        handlers, self._postponed = self._postponed, ()
+        with ExitStack() as on_error:
+            on_error.callback(self.reject, requeue=True)  # The task would keep its slot.
+            for handle in handlers:
+                handle()
+            on_error.pop_all()
+
     def _announce_revoked(self, reason: str, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
+        return self._after_key(partial(self._end_as_revoked, reason, *values, **options))
+
+    def _end_as_revoked(self, reason: str, *values: Any, **options: Any) -> Any:
         with self._explaining_ack(f"TaskRevokedError: {reason}"):
             return self._inherited._announce_revoked(reason, *values, **options)
 
     def on_timeout(self, soft: bool, timeout: float) -> Any:
         if soft:
             return self._inherited.on_timeout(soft, timeout)
+        return self._after_key(partial(self._end_as_overdue, timeout))
+
+    def _end_as_overdue(self, timeout: float) -> Any:
         handling = self._explaining_ack if deletes_failures(self.task, "acks_on_timeout") else self._holding_ack
         with handling(describe_error(TimeLimitExceeded(timeout))):
-            return self._inherited.on_timeout(soft, timeout)
+            return self._inherited.on_timeout(False, timeout)
 
     def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        handle = partial(self._end_as_failed, error, exc_info, *values, **options)
+        is_stored = options.get("return_ok") and not isinstance(error, Reject)  # The task itself has raised it.
+        return self._after_key(handle, stores_result=not is_stored and self._is_final(error))
+
+    def _is_final(self, error: BaseException) -> bool:
+        """Return whether a task has ended for good, and has left its result to this process."""
+        if not self._job_queue or state.should_terminate or self not in state.active_requests:
+            return False  # A cancelled task is no longer active, and runs again.
+        if isinstance(error, Reject):
+            requeues = error.requeue
+        elif isinstance(error, _LOST) and not getattr(self.task, "retry_on_worker_lost", False):
+            requeues = self.task.reject_on_worker_lost
+        else:
+            return isinstance(error, TimeLimitExceeded)
+        return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
+
+    def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
         throws = self.task.throws or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):

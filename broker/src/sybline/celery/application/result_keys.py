@@ -4,6 +4,8 @@ The ack would be too late: it follows the result and the task's hooks, often fro
 """
 
 import logging
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from celery import states
@@ -31,6 +33,12 @@ def note_key(request: Any, queue: str) -> None:
 def has_key(request: Any) -> bool:
     """Return whether a running task has a key to free."""
     return _PROPERTY in (request.properties or ())
+
+
+def take_freeing(request: Any) -> Callable[[], None] | None:
+    """Return the call that frees a received task's key, if it has one. The backend then leaves that to the caller."""
+    held = (request.request_dict.get("properties") or {}).pop(_PROPERTY, None)
+    return None if held is None else partial(_free, request.app, *held)
 
 
 class KeyFreeing(Extension):

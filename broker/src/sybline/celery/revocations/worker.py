@@ -46,6 +46,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
                 extend(step.box.node, _Node).on_revocation = self._on_command
 
     def start(self, consumer: Any) -> None:
+        self._timer = None  # Celery drops its timers with a connection.
         self._stream = open_stream(consumer.app, consumer.connection)
         self._follow(self._stream, catch_up=True)
         if self._heard:
@@ -61,7 +62,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def shutdown(self, consumer: Any) -> None:
         self.stop(consumer)
-        self._store_heard()
+        self._store(self._heard)
 
     def covers(self, request: Any) -> bool:
         """Return whether a received task is revoked."""
@@ -100,23 +101,27 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             self._timer = self._consumer.timer.call_after(delay_s, self._consumer.call_soon, (self._sync,))
 
     def _sync(self) -> None:
-        self._timer = None
-        self._failures = 0 if self._store_heard() else self._failures + 1
-        if 0 < self._failures < _ATTEMPTS:
-            self._schedule(_RETRY_S)
+        heard, stored = dict(self._heard), dict[str, float]()
+        self._consumer.background.run(
+            lambda: stored.update(heard if self._store(heard) else {}),
+            lambda: self._consumer.call_soon(self._on_synced, stored),
+        )
+
+    def _on_synced(self, stored: dict[str, float]) -> None:
+        for key, at_s in stored.items():
+            self._stored.add([key], at_s)
+            if self._heard.get(key) == at_s:  # Otherwise it was revoked again meanwhile.
+                del self._heard[key]
+        self._timer, self._failures = None, 0 if stored or not self._heard else self._failures + 1
+        if self._heard and self._failures < _ATTEMPTS:
+            self._schedule(_RETRY_S if self._failures else random.uniform(*_STORE_AFTER_S))
         if self._stream is not None and not self._stream.is_followed:
             self._follow(self._stream, catch_up=False)
 
-    def _store_heard(self) -> bool:
+    def _store(self, heard: dict[str, float]) -> bool:
         """Store the revocations of a sender without `setup`, such as Flower."""
-        heard = dict(self._heard)
         missing = [key for key, at_s in heard.items() if self._stored.get(key, 0) < at_s - _SAME_COMMAND_S]
-        if missing and not store_revocation(self._consumer.app, missing):
-            return False
-        for key, at_s in heard.items():
-            self._stored.add([key], at_s)
-            self._heard.pop(key, None)
-        return True
+        return not missing or store_revocation(self._consumer.app, missing)
 
 
 class _Node(Extension):
