@@ -1,5 +1,7 @@
 """The returns of unknown jobs, in a model of one queue and one worker."""
 
+import math
+from collections import Counter
 from heapq import heappop, heappush
 from types import SimpleNamespace
 
@@ -9,17 +11,19 @@ from sybline.jobs.pacing import CopyPacer
 from sybline.jobs.unknown_jobs import headers_of_copy
 
 
-def run_until_all_fail(jobs: int, copy_s: float) -> list[tuple[float, float]]:
+def run_until_all_fail(
+    jobs: int, copy_s: float, *, spreads: bool = True, until_s: float = math.inf
+) -> list[tuple[float, float]]:
     """Return when each copy was due, and when the worker got it. A delivery takes as long as a copy."""
     clock = SimpleNamespace(now_s=0.0)
-    pacer = CopyPacer(lambda: clock.now_s, spreads=True)
+    pacer = CopyPacer(lambda: clock.now_s, spreads=spreads)
     queue, deliveries = [(0.0, number, {}) for number in range(jobs)], []
 
     def publish(headers) -> None:
         clock.now_s += copy_s
         heappush(queue, (clock.now_s + headers["x-delay"] / 1000, jobs + len(deliveries), headers))
 
-    while queue:
+    while queue and clock.now_s < until_s:
         due_s, _, headers = heappop(queue)
         clock.now_s = max(clock.now_s, due_s) + copy_s
         deliveries.append((due_s, clock.now_s))
@@ -33,6 +37,14 @@ def test_ten_thousand_jobs_form_no_backlog_of_a_second_once_they_were_seen() -> 
     deliveries = run_until_all_fail(10_000, 0.01)
     seen_s = deliveries[9_999][1]
     assert max(got_s - max(due_s, seen_s) for due_s, got_s in deliveries) < 1
+
+
+@pytest.mark.slow
+def test_flood_returns_evenly_within_the_minute_and_leaves_the_worker_time() -> None:
+    deliveries = run_until_all_fail(10_000, 0.0015, spreads=False, until_s=160)
+    seen_s, returns = deliveries[9_999][1], deliveries[10_000:]
+    assert max(got_s - max(due_s, seen_s) for due_s, got_s in returns) < 1
+    assert max(Counter(int(due_s) for due_s, _ in returns).values()) < 250  # Even is 167, and the worker manages 333.
 
 
 def test_single_job_keeps_its_doubling_delays() -> None:

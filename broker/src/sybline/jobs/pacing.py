@@ -1,7 +1,7 @@
 """Spreads the returns of many unknown jobs, which would otherwise keep a backlog ahead of the known ones."""
 
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from statistics import median
 from typing import Any, Final
@@ -16,6 +16,8 @@ _GAP_S_MIN: Final = 0.01
 _GAP_S_MAX: Final = 0.06
 _BUSY_SHARE: Final = 0.2
 _RECOUNT_S: Final = 1.0
+_BACKLOG_MARGIN: Final = 1.5
+_TICKS_PER_S: Final = 10
 
 
 class CopyPacer:
@@ -26,7 +28,9 @@ class CopyPacer:
         self._monotonic_s = monotonic_s
         self._sent_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
         self._durations_s: deque[float] = deque(maxlen=_FLOOD_COPIES)
-        self._last_due_s = self._counted_s = -math.inf
+        self._last_due_s = self._counted_s = self._backlog_end_s = -math.inf
+        self._returns: defaultdict[int, int] = defaultdict(int)  # The copies of a flood, by the tick of their return.
+        self._pruned_s = -math.inf
 
     def send(
         self, headers: dict[str, Any], publish: Callable[[dict[str, Any]], None], count_ready: Callable[[], int]
@@ -49,7 +53,28 @@ class CopyPacer:
         due_s = max(now_s + own_ms / 1000, self._last_due_s + gap_s)
         # While copies keep the worker busy, the backlog has more of them. Those that return before its end pile up.
         if copy_s > _BUSY_SHARE * interval_s and now_s - self._counted_s >= _RECOUNT_S:
-            self._counted_s = now_s
-            due_s = max(due_s, now_s + count_ready() * min(gap_s, 2 * interval_s))
+            self._counted_s, ready = now_s, count_ready()
+            self._backlog_end_s = now_s + ready * min(gap_s, _BACKLOG_MARGIN * interval_s)
+            due_s = max(due_s, now_s + ready * min(gap_s, 2 * interval_s))
         self._last_due_s = min(due_s, now_s + self._delay_s_max)
-        return max(own_ms, round(1000 * (self._last_due_s - now_s)))
+        if due_s > self._last_due_s:
+            due_s = self._find_quietest_s(now_s, own_ms / 1000)
+        self._note_return(now_s, due_s)
+        return round(1000 * (due_s - now_s))
+
+    def _find_quietest_s(self, now_s: float, own_s: float) -> float:
+        """Return the latest time with the fewest returns, for a flood that is too large for its gaps.
+
+        With the longest delay for all, they would return as densely as they came, and use all of the worker's time.
+        """
+        first_s = max(now_s + min(own_s, self._delay_s_max / 2), self._backlog_end_s)
+        last_s = now_s + self._delay_s_max
+        ticks = range(math.floor(last_s * _TICKS_PER_S), math.floor(first_s * _TICKS_PER_S), -1)
+        return min(ticks, key=self._returns.__getitem__) / _TICKS_PER_S if ticks else last_s
+
+    def _note_return(self, now_s: float, due_s: float) -> None:
+        self._returns[round(due_s * _TICKS_PER_S)] += 1
+        if now_s - self._pruned_s >= self._delay_s_max:
+            self._pruned_s = now_s
+            for tick in [each for each in self._returns if each < now_s * _TICKS_PER_S]:
+                del self._returns[tick]
