@@ -119,6 +119,7 @@ class WatchedConnection(Extension):
 
     address = ""
     process = 0
+    has_just_polled = False  # Set during a publish of a batch that closely follows another.
     bytes_recv: int  # py-amqp counts frames in it.
     channels: dict[int, Any]
     client_properties: dict[str, Any]
@@ -166,6 +167,8 @@ class WatchedConnection(Extension):
 
     def _poll(self) -> None:
         """Read without waiting, as py-amqp does before each publish."""
+        if self.has_just_polled:
+            return
         try:
             while not self._read_frame(0):
                 pass

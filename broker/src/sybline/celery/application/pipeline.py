@@ -22,6 +22,7 @@ from sybline.client.job_producers import Producer, ProducerPool
 
 UNCONFIRMED_MAX: Final = 200  # It is within limits.AMQP_RESEND_WINDOW.
 UNCONFIRMED_BYTES_MAX: Final = 4 << 20
+_POLL_S: Final = 0.005  # py-amqp reads before each publish, which takes a twentieth of a batch's time.
 
 
 class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
@@ -35,6 +36,7 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         self.task: OutgoingTask | None = None  # The one that kombu is publishing.
         self.on_return: Callable[..., object] | None = None  # That of its producer.
         self.published = 0
+        self._next_poll_s = 0.0
         self.unconfirmed: dict[int, Callable[[bool], None]] = {}  # By number. Each is told whether it was acked.
         self.returned: dict[str | None, str] = {}  # The reply texts of returns, by correlation id.
         self.events["basic_ack"].add(partial(self._on_confirm, True))
@@ -59,7 +61,14 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
             properties["application_headers"] = with_resend_key(message.headers, task.resend_key)
         if task is not None and task.number:
             properties["application_headers"] = {**message.headers, SEQUENCE_HEADER: task.number}
-        write_in_time(self.connection, partial(super().basic_publish, message, **options), timeout)
+        connection, now_s = self.connection, monotonic()
+        connection.has_just_polled = bool(self.unconfirmed) and now_s < self._next_poll_s
+        if not connection.has_just_polled:
+            self._next_poll_s = now_s + _POLL_S
+        try:
+            write_in_time(connection, partial(super().basic_publish, message, **options), timeout)
+        finally:
+            connection.has_just_polled = False
 
     def _on_confirm(self, is_acked: bool, tag: int, multiple: bool) -> None:
         for number in [each for each in self.unconfirmed if each <= tag] if multiple else [tag]:
