@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from kombu.exceptions import EncodeError
 
 from sybline.celery.revocations import records
 from sybline.celery.revocations.stream import open_stream
@@ -22,6 +23,8 @@ def test_reader_resumes_at_its_offset_unless_the_stream_is_shorter(tmp_path: Pat
     with Cluster(tmp_path, members=1, amqp=True) as cluster, connected_app(cluster.amqp_url(1)) as app:
         asyncio.run(cluster.start_and_wait())
         assert read(0) == []
+        with pytest.raises(EncodeError):  # As without `setup`.
+            app.control.revoke({"in a set"})
         app.control.revoke("a")
         with app.connection_for_write() as own:
             app.control.terminate("b", connection=own)
@@ -32,6 +35,11 @@ def test_stamp_from_the_command_line_covers_only_its_value() -> None:
     revoked = records.RevokedKeys()
     revoked.add(records.keys_of_command("revoke_by_stamped_headers", {"headers": ["run=1"]}), 0)
     assert [revoked.covers("id", {"run": each}, 0) for each in ("1", ["0", "1"], 1, None)] == [True, True, False, False]
+
+
+@pytest.mark.parametrize(("ids", "expected"), [(b"a", []), ([b"a", "b"], ['"b"']), ({"a"}, ['"a"']), (("a",), ['"a"'])])
+def test_revocation_names_the_tasks_that_celery_would_match(ids: object, expected: list[str]) -> None:
+    assert records.keys_of_command("revoke", {"task_id": ids}) == expected
 
 
 def test_worker_forgets_the_oldest_revocation_first(monkeypatch: pytest.MonkeyPatch) -> None:

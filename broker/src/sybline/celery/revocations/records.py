@@ -7,7 +7,6 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from kombu.utils.encoding import bytes_to_str
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps
 
@@ -20,7 +19,8 @@ _KEYS_PER_RECORD: Final = 1_000
 def keys_of_command(command: str, arguments: Mapping[str, Any]) -> list[str]:
     """Return the keys that a command of remote control revokes."""
     if command in ("revoke", "terminate"):
-        return [dumps(str(bytes_to_str(each))) for each in maybe_list(arguments.get("task_id")) or ()]
+        ids = maybe_list(arguments.get("task_id"), scalars=(Mapping, str, bytes)) or ()
+        return [dumps(str(each)) for each in ids if not isinstance(each, bytes)]  # In Celery, bytes match no task.
     stamps = arguments.get("headers") if command == "revoke_by_stamped_headers" else None
     if isinstance(stamps, list):  # From the command line.
         stamps = dict(str(each).split("=")[:2] for each in stamps if "=" in str(each))

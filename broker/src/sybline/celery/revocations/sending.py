@@ -7,6 +7,7 @@ from typing import Any
 
 from celery.utils.imports import instantiate
 from kombu.exceptions import KombuError
+from kombu.serialization import dumps
 
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.application.connections import as_kombu_error, new_send
@@ -35,6 +36,7 @@ class _Control(Extension):
     def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
         broadcast = partial(self._inherited.broadcast, command, arguments, *values, **options)
         if keys := keys_of_command(command, dict(arguments or {}, **options)):
+            dumps(arguments, self.app.control.mailbox.serializer)  # A call that raises, as for a set, revokes nothing.
             with as_kombu_error(), new_send(self.app.conf.broker_transport_options):
                 if not signs_messages(self.app):
                     store_revocation(self.app, keys, options.get("connection"))
