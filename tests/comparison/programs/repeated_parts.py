@@ -10,6 +10,7 @@ import threading
 import time
 
 from celery import Celery, chain, chord, group, signals
+from celery.app.task import Context
 from celery.app.trace import build_tracer
 
 import sybline.celery
@@ -121,7 +122,7 @@ def second_run_ends_while_the_first_sends_the_body():
     assert take_bodies() == [[0, 1]]
 
 
-def process_dies_before_it_sends_the_body():
+def kill_before_the_body():
     last = run_all_but_the_last()
     before_body.append(lambda: os._exit(9))
     child = multiprocessing.get_context("fork").Process(target=run, args=[last])
@@ -129,17 +130,66 @@ def process_dies_before_it_sends_the_body():
     child.join()
     before_body.clear()
     assert child.exitcode == 9
-    run(last)
+    return last
+
+
+def process_dies_before_it_sends_the_body():
+    run(kill_before_the_body())
     assert take_bodies() == [[0, 1]]
+
+
+def wait_for_counts():
+    for each in threading.enumerate():
+        if each.name == "sybline chord part":
+            each.join()
+
+
+def part_is_killed_for_good_while_it_is_counted():
+    """As by a time limit. The chord may count the stored success or the failure."""
+    last = Context(kill_before_the_body())
+    app.backend.mark_as_failure(last.id, TimeoutError(), request=last)
+    wait_for_counts()
+    state = app.AsyncResult(last.chord["options"]["task_id"]).state
+    assert (take_bodies(), state) in (([], "FAILURE"), ([[0, 1]], "PENDING"))
+
+
+def success_of_a_dead_process_is_counted_once():
+    last = Context(kill_before_the_body())
+    for _ in range(2):
+        chords.count_lost_part(app.backend, last, app.AsyncResult(last.id).result)
+    wait_for_counts()
+    assert take_bodies() == [[0, 1]]
+
+
+def failure_of_a_nested_chord_reaches_the_end():
+    canvases = {
+        "in a header": chord([new_chord(0, -1), part.si(2)], body.s()),
+        "twice in a header": chord([chord([new_chord(0, -1), part.si(2)], body.s()), part.si(3)], body.s()),
+        "after a link in a header": chord([part.si(1) | new_chord(0, -1), part.si(2)], body.s()),
+        "before a link in a header": chord([new_chord(0, -1) | part.si(1), part.si(2)], body.s()),
+        "before a link": chain(part.si(1), new_chord(0, -1), part.si(2)),
+        "before a chord": chain(new_chord(0, -1), new_chord(1, 2)),
+        "as a body": chord([part.si(0), part.si(1)], new_chord(2, -1)),
+        "around a body": chord([part.si(0), part.si(-1)], new_chord(2, 3)),
+    }
+    results = {name: each.delay() for name, each in canvases.items()}
+    for _ in range(6):
+        run(*take("part"), *take("body"), *take("celery.chord_unlock"))
+    pending = [name for name, each in results.items() if each.state != "FAILURE"]
+    assert not pending, pending
 
 
 parts_run_twice()
 task_before_the_chord_runs_twice()
 second_run_ends_while_the_first_sends_the_body()
 process_dies_before_it_sends_the_body()
+if not BACKEND.startswith("db+"):  # There a poll sends the body.
+    part_is_killed_for_good_while_it_is_counted()
+    success_of_a_dead_process_is_counted_once()
 if BACKEND.startswith("redis"):
     assert app.backend.client.keys("*.lease.*") == []
     assert all(app.backend.client.ttl(each) > 0 for each in app.backend.client.keys("*.parts"))
     app.backend._chord_zset = False  # As with `result_chord_ordered=False`.
     parts_run_twice()
 failed_part_fails_the_body()
+failure_of_a_nested_chord_reaches_the_end()

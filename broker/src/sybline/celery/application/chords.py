@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import celery
 from celery import states
+from celery.app.task import Context
 from celery.canvas import maybe_signature
 
 from sybline.celery.mixins import Extension, extend
@@ -20,6 +21,7 @@ from sybline.celery.mixins import Extension, extend
 _REDIS: Final = "celery.backends.redis"
 _DJANGO: Final = "django_celery_results.backends.database"
 _SQLALCHEMY: Final = "celery.backends.database"
+_GUARDED: Final = (_REDIS, _DJANGO, _SQLALCHEMY)
 _LEASE_S: Final = 20  # A process that dies while it counts a part delays the chord for this long.
 _WAIT_MAX_S: Final = 900.0
 _POLL_S: Final = 0.2
@@ -44,13 +46,44 @@ class ChordCounting(Extension):
                 return None
         return self._inherited.apply_chord(header_result_args, *values, **options)
 
+    def chord_error_from_stack(self, callback: Any, exc: BaseException | None = None) -> Any:
+        """Fail a body, and also what waits for it. Celery forgets an outer chord, and before 5.7 the later links."""
+        outcome = self._inherited.chord_error_from_stack(callback, exc)
+        if exc is not None and any(_is_from(self, each) for each in _GUARDED):
+            for task in _list_waiting(callback):
+                is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
+                self._inherited.mark_as_failure(task.id, exc, request=task, store_result=is_pending)
+        return outcome
+
     def on_chord_part_return(self, request: Any, state: str, *values: Any, **options: Any) -> Any:
         count = partial(self._inherited.on_chord_part_return, request, state, *values, **options)
         if request.id and request.group and _is_from(self, _REDIS):
-            return _RedisPart(self, request).count_once(count, state)
+            return _RedisPart(self, request).count_once(count, may_wait=state == states.SUCCESS)
         if request.id and request.group and _is_from(self, _DJANGO):
             return _count_in_django(self, request.group, count)
         return count()
+
+
+def _list_waiting(signature: Any) -> Iterator[Any]:
+    """Yield a request for each body and link that a signature would lead to. Celery itself handles groups."""
+    kind, options = signature.get("subtask_type"), signature["options"]
+    if kind == "chord" and signature["kwargs"].get("body"):
+        yield from _list_waiting(signature["kwargs"]["body"])
+    elif not kind and options.get("task_id"):
+        place = {"group": options.get("group_id"), "group_index": options.get("group_index")}
+        yield Context(id=options["task_id"], task=signature["task"], chord=options.get("chord"), **place)
+    for each in (*(signature["kwargs"]["tasks"] if kind == "chain" else ()), *(options.get("chain") or ())):
+        yield from _list_waiting(each)
+
+
+def count_lost_part(backend: Any, request: Any, result: Any) -> None:
+    """Count a part whose process died after storing its result. A backend without a guard may have counted it."""
+    if _is_from(backend, _REDIS):
+        unguarded = backend._inherited if isinstance(backend, ChordCounting) else backend
+        count = partial(unguarded.on_chord_part_return, request, states.SUCCESS, result)
+        _RedisPart(backend, request).count_once(count, may_wait=False)
+    elif _is_from(backend, _DJANGO) and isinstance(backend, ChordCounting):
+        backend.on_chord_part_return(request, states.SUCCESS, result)
 
 
 class _RedisPart:
@@ -63,12 +96,27 @@ class _RedisPart:
         self._marks, self._lease = self._key(".parts"), self._key(f".lease.{self._name}")
         self._results = self._key(".j")  # Celery deletes it once the body is sent.
 
-    def count_once(self, count: Callable[[], Any], state: str) -> Any:
-        # A worker's main process reports failures too, and must not wait for a child that it is about to kill.
-        take_lease = partial(self._client.set, self._lease, 1, nx=True, ex=_LEASE_S)
-        if not _wait_for(take_lease, _WAIT_MAX_S if state == states.SUCCESS else 0):
-            log.warning("Another run of the task %s is reporting to its chord, so this one does not", self._id)
-            return None
+    def count_once(self, count: Callable[[], Any], *, may_wait: bool) -> Any:
+        """A worker's main process reports parts too, and may not wait for a child that it is about to kill."""
+        if may_wait:
+            return self._count_within(count, _WAIT_MAX_S)
+        if self._take_lease():
+            return self._count(count)
+        # The message is acked meanwhile, so the worker's exit waits for this thread. A dead run's lease ends in time.
+        waiting = partial(self._count_within, count, 2 * _LEASE_S)
+        threading.Thread(target=waiting, name="sybline chord part", daemon=False).start()
+        return None
+
+    def _take_lease(self) -> object:
+        return self._client.set(self._lease, 1, nx=True, ex=_LEASE_S)
+
+    def _count_within(self, count: Callable[[], Any], timeout_s: float) -> Any:
+        if _wait_for(self._take_lease, timeout_s):
+            return self._count(count)
+        log.warning("Another run of the task %s is reporting to its chord, so this one does not", self._id)
+        return None
+
+    def _count(self, count: Callable[[], Any]) -> Any:
         with self._keeping_lease():
             if not self._client.hsetnx(self._marks, self._name, 0):
                 if int(self._client.hget(self._marks, self._name) or 0):
