@@ -23,6 +23,7 @@ Queues:
   CancelByKey: "see [changing a job](../unique-jobs.md#changing-a-waiting-job)"
   RescheduleMessages: "see [rescheduling](../delayed-messages.md#changing-a-waiting-job)"
   FreeKey: "`queues free-key orders booking-7`"
+  ClaimOrphan: "see [orphans](dead-letters.md#orphans)"
   ListJobFigures: "`queues jobs`"
   FindJobRuns: "see [the job history](../job-history.md)"
   ListSchedules: "`schedules list`"

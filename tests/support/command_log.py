@@ -35,6 +35,7 @@ from sybline.state_machine.commands import (
     ChangeQueue,
     ChangeSchedule,
     ChooseSettings,
+    ClaimOrphan,
     ClientIdentity,
     CloseSession,
     ConfigureExchange,
@@ -527,6 +528,8 @@ class CommandLog:
             if rng.random() < 0.35:
                 kinds = [each for each in (CancelByKey, FreeKey, FreeLeasedKey) if each.since <= self._machine.version]
                 by_key = rng.choice(kinds)(caller, queue, digest_of_key(rng.choice((b"u", b"v"))))
+                if self._machine.version >= ClaimOrphan.since and not self._machine.applied_index % 4:
+                    by_key = ClaimOrphan(caller, queue, 1, is_done=False)
                 if self._machine.version >= versions.RESCHEDULING and rng.random() < 0.25:
                     return Reschedule(caller, queue, ranges_of(self._some_positions()), rng.choice((1, 5_000)))
                 return rng.choice((by_key, by_key, RunNow(caller, queue, ranges_of(self._some_positions()))))

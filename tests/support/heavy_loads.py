@@ -323,6 +323,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.RecordJobRuns(root, (), (), memoryview(b"")))
         log.apply(c.MergeJobRuns(root, ("",), (c.EnqueueRun(0, 1, 1),), memoryview(b"m"), batches=2))
         log.apply(c.FreeLeasedKey(root, "q", bytes(16)))
+        log.apply(c.ClaimOrphan(root, "q", 1, is_done=False))
         log.apply(c.RunNow(root, "q", ()))
         log.apply(c.Reschedule(root, "q", (), 1))
         log.apply(c.FreeUniqueKeys(root, "q", ()))

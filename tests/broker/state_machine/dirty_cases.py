@@ -55,6 +55,20 @@ def job_limits_are_set_and_removed(log):
 
 
 @case
+def parked_orphan_moves_and_is_claimed(log):
+    log.queue("q", size=1, attempts=1, dlq=True)
+    log.do(c.SetJobDefaults(log.root, "q", enabled=True))
+    for name in ("first", "second"):
+        [job] = log.publish("q")
+        log.fetch(worker := log.session(name), "q")
+        log.do(c.CloseSession(worker, is_broken=True))
+    log.do(c.Purge(log.root, "q-dlq", False))
+    log.tick(1_000)
+    for is_done in (False, True):
+        assert log.do(c.ClaimOrphan(log.root, "q", job, is_done)).count
+
+
+@case
 def job_history_is_merged(log):
     log.queue("q")
     log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))

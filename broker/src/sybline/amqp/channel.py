@@ -19,13 +19,14 @@ from sybline.amqp.content import ContentReader, PendingPublish
 from sybline.amqp.context import Client, wait_for_commit_result
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
 from sybline.amqp.order import OperationOrder
+from sybline.amqp.orphans import OrphanPolls
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.receiving import ConsumeMethods
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import ERROR_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import ERROR_QUEUE, ORPHANS_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.service.activity import ChannelInfo, ChannelMode
@@ -135,6 +136,8 @@ class AmqpChannel:
             self._set_error_text(method)
         elif isinstance(method, methods.QueueDeclare) and method.queue == SLOTS_QUEUE:
             self._set_slots(method)
+        elif isinstance(method, methods.QueueDeclare) and method.queue == ORPHANS_QUEUE:
+            self._orphans.poll(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())
@@ -144,6 +147,10 @@ class AmqpChannel:
             self._start_method_task(self._serve_method(strip_line_breaks(method)))
         elif not isinstance(method, methods.BasicCancelOk | methods.ChannelCloseOk):  # These may reply to ours.
             raise AmqpError(ReplyCode.COMMAND_INVALID, f"{type(method).__name__} is not allowed on a channel")
+
+    @cached_property
+    def _orphans(self) -> OrphanPolls:
+        return OrphanPolls(self._client, self.number, self.consumers)
 
     @cached_property
     def _handlers(self) -> dict[type[methods.AmqpMethod], _Handler]:

@@ -11,6 +11,7 @@ from sybline.amqp_codec.extensions import (
     JOB_LIMITS_CAPABILITY,
     JOBS_CAPABILITY,
     KEY_EXPIRY_CAPABILITY,
+    ORPHANS_CAPABILITY,
     PING_CAPABILITY,
     SLOTS_CAPABILITY,
 )
@@ -39,6 +40,7 @@ _CAPABILITIES: Final = (
     "authentication_failure_close",
     "per_consumer_qos",
     "direct_reply_to",
+    ORPHANS_CAPABILITY,
     PING_CAPABILITY,
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,

@@ -18,6 +18,9 @@ KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The cluster reads the hea
 COUNT_DELAYED_ARGUMENT: Final = "x-sybline-count-delayed"
 SLOTS_CAPABILITY: Final = "sybline.slots"  # The member knows the next name.
 SLOTS_QUEUE: Final = "amq.sybline.slots"  # Declaring it sets the `slots` of a channel, and the `order` of its queues.
+ORPHANS_CAPABILITY: Final = "sybline.orphans"  # The member knows the next name.
+# Declaring it asks for a job whose worker died at its last attempt. That comes as a basic.return from this exchange.
+ORPHANS_QUEUE: Final = "amq.sybline.orphans"
 JOB_LIMITS_CAPABILITY: Final = "sybline.job-limits"  # The member applies the next two arguments, or rejects them.
 JOB_LIMITS_ARGUMENT: Final = "x-sybline-job-limits"  # With the job defaults: a table of the application's limits.
 KEEP_LIMITS_ARGUMENT: Final = "x-sybline-keep-limits"  # They apply only to a queue that has never had any.
@@ -28,3 +31,8 @@ PING_CAPABILITY: Final = "sybline.ping"
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:
     """Return the arguments with which to declare ERROR_QUEUE."""
     return {"delivery-tag": delivery_tag, "error": error}
+
+
+def orphan_arguments(routing_key: str, reply_text: str) -> dict[str, object]:
+    """Return the arguments with which to declare ORPHANS_QUEUE, once the failure of a returned job is stored."""
+    return {"queue": routing_key, "done": int(reply_text)}

@@ -1,6 +1,7 @@
 """What `setup` needs from a kombu channel, for each transport. Only that of `sybline://` imports gRPC."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, Protocol
 
 from kombu.exceptions import InconsistencyError
@@ -38,6 +39,12 @@ class BrokerLink(Protocol):
 
     def is_last_attempt(self, message: Any) -> bool:
         """Return whether requeuing a message would dead-letter it."""
+
+    def watch_orphans(self, consumer: Any, on_orphan: Callable[..., object]) -> Callable[[], None] | None:
+        """Return a function that polls for the orphans of a kombu consumer without waiting, if the broker has any.
+
+        `on_orphan` gets a message, and a function to call once its failure is stored. Any thread may call it.
+        """
 
     def is_redriven(self, message: Any) -> bool:
         """Return whether a message has come back from the dead letters."""
@@ -98,6 +105,23 @@ class AmqpLink:
 
     def is_last_attempt(self, message: Any) -> bool:
         return bool(message.headers.get(extensions.LAST_ATTEMPT_HEADER))
+
+    def watch_orphans(self, consumer: Any, on_orphan: Callable[..., object]) -> Callable[[], None] | None:
+        channel = consumer.channel
+        if not channel.connection.server_properties["capabilities"].get(extensions.ORPHANS_CAPABILITY):
+            return None
+        poll = partial(channel.queue_declare, extensions.ORPHANS_QUEUE, passive=True, nowait=True)
+
+        def on_return(error: Any, exchange: str, queue: str, message: Any) -> None:
+            if exchange == extensions.ORPHANS_QUEUE:
+                message.delivery_info = {"exchange": "", "routing_key": queue}
+                done = extensions.orphan_arguments(queue, error.reply_text)
+                on_orphan(channel.message_to_python(message), partial(poll, arguments=done))
+            elif len(channel.events["basic_return"]) == 1:  # py-amqp raises a return that has no handler.
+                raise error
+
+        channel.events["basic_return"].add(on_return)
+        return poll
 
     def is_redriven(self, message: Any) -> bool:
         return bool(message.headers.get(extensions.REDRIVEN_HEADER))

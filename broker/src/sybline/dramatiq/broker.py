@@ -40,6 +40,7 @@ from sybline.dramatiq.headers import (
     running_message,
 )
 from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
+from sybline.dramatiq.orphans import watch_orphans
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
@@ -257,6 +258,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             self._set_job_defaults(queue_name)
         consumer = self._connect(partial(super().consume, queue_name, prefetch, timeout))
         watch_of(consumer.connection)
+        if queue_name == q_name(queue_name):
+            watch_orphans(consumer)
         return ActorConsumer(consumer)
 
     def _name_connections(self) -> None:

@@ -81,6 +81,7 @@ _REQUIRED: Final = {
     "sybline.v1.RunMatchingRequest": "name",
     "sybline.v1.RescheduleMessagesRequest": "name ids delay_ms",
     "sybline.v1.CancelByKeyRequest": "name unique_key",
+    "sybline.v1.ClaimOrphanRequest": "name",
     "sybline.v1.FreeKeyRequest": "name unique_key",
     "sybline.v1.PurgeQueueRequest": "name",
     "sybline.v1.PutPolicyRequest": "policy",

@@ -18,7 +18,7 @@ from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_sl
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
 from sybline.state_machine.owners import owned
-from sybline.state_machine.queues import additions, flow_changes, lost_messages, schedules, waiting_jobs
+from sybline.state_machine.queues import additions, flow_changes, lost_messages, orphans, schedules, waiting_jobs
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
@@ -149,6 +149,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteQueue: queues.decide_delete_queue,
     commands.CancelByKey: waiting_jobs.decide_cancel_by_key,
     commands.FreeKey: waiting_jobs.decide_free_key,
+    commands.ClaimOrphan: orphans.decide_claim_orphan,
     commands.FreeLeasedKey: waiting_jobs.decide_free_leased_key,
     commands.RunNow: waiting_jobs.decide_run_now,
     commands.Reschedule: waiting_jobs.decide_reschedule,

@@ -147,6 +147,7 @@ JOB_LIMITS: Final = 10  # The job defaults include the limits that an applicatio
 HELD_JOBS: Final = 10  # A job that waits in its worker for its ETA is not running (N-12).
 PROBATION: Final = 10  # A suspect stops restricting a worker that survives it for a while (N-12).
 MEMBER_LOSSES: Final = 10  # The death of a member blames no message (N-12).
+ORPHANS: Final = 10  # A queue remembers the jobs whose worker died at their last attempt (N-13).
 RPC_PATTERN: Final = 10  # In a role, `<celery-rpc>` allows the queues of Celery's `rpc://` results.
 WORKERS_REPLACE_JOBS: Final = 10  # Whoever may create and consume a queue may replace its jobs (F-23).
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).

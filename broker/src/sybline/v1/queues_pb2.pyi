@@ -1008,6 +1008,22 @@ class FreeKeyResponse(_message.Message):
     was_taken: bool
     def __init__(self, was_taken: _Optional[bool] = ...) -> None: ...
 
+class ClaimOrphanRequest(_message.Message):
+    __slots__ = ("name", "done_id")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DONE_ID_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    done_id: int
+    def __init__(self, name: _Optional[str] = ..., done_id: _Optional[int] = ...) -> None: ...
+
+class ClaimOrphanResponse(_message.Message):
+    __slots__ = ("id", "body")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BODY_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    body: bytes
+    def __init__(self, id: _Optional[int] = ..., body: _Optional[bytes] = ...) -> None: ...
+
 class RedriveMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "count", "target")
     NAME_FIELD_NUMBER: _ClassVar[int]

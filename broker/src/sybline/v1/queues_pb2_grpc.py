@@ -110,6 +110,10 @@ class QueuesStub:
                 '/sybline.v1.Queues/FreeKey',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.FromString)
+        self.ClaimOrphan = channel.unary_unary(
+                '/sybline.v1.Queues/ClaimOrphan',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.FromString)
         self.ListGroups = channel.unary_unary(
                 '/sybline.v1.Queues/ListGroups',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
@@ -353,6 +357,14 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ClaimOrphan(self, request, context):
+        """For a worker that stores results: claim a job whose worker died at its last attempt, for 30 s. It stays a dead
+        letter. Needs the permission to consume the queue. Members before release 0.10.0 respond with UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListGroups(self, request, context):
         """List the largest groups of a queue, which needs no scan. Needs PeekQueue on the queue. Members before release 0.7.0
         respond with UNIMPLEMENTED.
@@ -573,6 +585,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.FreeKey,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.SerializeToString,
+            ),
+            'ClaimOrphan': grpc.unary_unary_rpc_method_handler(
+                    servicer.ClaimOrphan,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.SerializeToString,
             ),
             'ListGroups': grpc.unary_unary_rpc_method_handler(
                     servicer.ListGroups,
@@ -1264,6 +1281,32 @@ class Queues:
             '/sybline.v1.Queues/FreeKey',
             sybline_dot_v1_dot_queues__pb2.FreeKeyRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.FreeKeyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ClaimOrphan(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ClaimOrphan',
+            sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -37,6 +37,16 @@ def death_of_a_member_fails_the_only_message_of_a_worker(log):
     assert log.ids("q-dlq") == jobs
 
 
+@before("ORPHANS")
+def queue_forgets_a_job_whose_worker_died_at_its_last_attempt(log):
+    log.queue("q", attempts=1, dlq=True)
+    log.do(c.SetJobDefaults(log.root, "q", enabled=True))
+    jobs = log.publish("q")
+    log.fetch(worker := log.session("worker"), "q")
+    log.do(c.CloseSession(worker, is_broken=True))
+    assert log.ids("q-dlq") == jobs
+
+
 @before("RPC_PATTERN")
 def pattern_of_result_queues_is_an_ordinary_name(log):
     log.queue(name := "temporary/6fa459ea-ee8a-3ca4-894e-db77e160355e")

@@ -22,6 +22,7 @@ from sybline.api.admin.job_history import JobHistoryMethods
 from sybline.api.admin.lost_messages import LostMessageMethods
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
+from sybline.api.admin.orphans import OrphanMethods
 from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.permissions import PermissionMethods
 from sybline.api.admin.queues import QueueAdministration
@@ -70,6 +71,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             messages,
             ScanMethods(services, messages, streams),
             UniqueKeyMethods(services),
+            OrphanMethods(services),
             streams,
             owned,
         ),

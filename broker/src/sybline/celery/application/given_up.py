@@ -8,12 +8,14 @@ from typing import Any, Final
 from celery import signals, states
 from celery.app.task import Context
 from celery.backends.base import DisabledBackend
-from celery.exceptions import NotRegistered
+from celery.exceptions import NotRegistered, WorkerLostError
 from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.celery.application.broker_calls import call_broker
+from sybline.celery.application.chords import count_lost_part
 from sybline.celery.envelope import MALFORMED
+from sybline.jobs import orphans
 
 _DEPENDENTS: Final = ("chord", "chain", "errbacks")
 log = logging.getLogger(__name__)
@@ -21,16 +23,18 @@ log = logging.getLogger(__name__)
 
 def stays_pending(request: Any, queue: str) -> bool:
     """Return whether a rejected task has stored no state of its own, and will not return for a retry."""
-    read = getattr(backend := request.task.backend, "_get_task_meta_for", None)  # `rpc://` has none.
     try:
         if not _has_dead_letter_queue(request.app, queue):
             return False
-        return (
-            read is None or isinstance(backend, DisabledBackend) or read(request.id)["status"] in states.UNREADY_STATES
-        )
+        return _read_result(request.task.backend, request.id)["status"] in states.UNREADY_STATES
     except Exception:  # An error of the backend or the broker must not keep the message from its reject.
         log.exception("The failure of the task %s could not be stored", request.id)
         return False
+
+
+def _read_result(backend: Any, task_id: str) -> Any:
+    read = getattr(backend, "_get_task_meta_for", None)  # `rpc://` has none.
+    return {"status": states.PENDING} if read is None or isinstance(backend, DisabledBackend) else read(task_id)
 
 
 @lru_cache
@@ -57,15 +61,44 @@ def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:
 
 def fail_message(app: Any, message: Any, error: Exception) -> None:
     """Store the failure of a task that cannot run, and pass it on to its chain, its chord and its error callbacks."""
-    headers, dependents = message.headers or {}, _read_dependents(message)
+    if (context := _read_context(message)) is None:
+        return
+    if isinstance(error, NotRegistered) and not _read_dependents(message):  # Celery stores the task's own result.
+        return
+    backend = app.tasks.get(context.task, app).backend
+    _store_failure(backend, context, error, None, store_result=not context.ignore_result)
+
+
+def end_orphan(app: Any, message: Any) -> bool:
+    """End a task whose worker died at its last attempt. Return False if that must be tried again."""
+    if (has_succeeded := pass_on_success(app, message)) is False:
+        log.error("The task %s has failed: %s", (message.headers or {}).get("id"), orphans.ERROR_TEXT)
+        fail_message(app, message, WorkerLostError(orphans.ERROR_TEXT))
+    return has_succeeded is not None
+
+
+def pass_on_success(app: Any, message: Any) -> bool | None:
+    """Return whether a lost task has stored its success, and count that in its chord. None means an error."""
+    if (context := _read_context(message)) is None:
+        return False
+    try:
+        backend = app.tasks.get(context.task, app).backend
+        if (stored := _read_result(backend, context.id))["status"] != states.SUCCESS:
+            return False
+        if context.chord:
+            count_lost_part(backend, context, stored["result"])
+    except Exception:  # An error of the backend must not stop the worker.
+        log.exception("The result of the lost task %s could not be read or counted", context.id)
+        return None
+    return True
+
+
+def _read_context(message: Any) -> Any:
+    headers = message.headers or {}
     if not all(isinstance(headers.get(each), str) for each in ("id", "task")):
-        return
-    if isinstance(error, NotRegistered) and not dependents:  # Celery stores the task's own result.
-        return
+        return None
     replying = {name: message.properties.get(name) for name in ("correlation_id", "reply_to")}
-    context = Context(headers, delivery_info=message.delivery_info, **replying, **dependents)
-    backend = app.tasks.get(headers["task"], app).backend
-    _store_failure(backend, context, error, None, store_result=not headers.get("ignore_result"))
+    return Context(headers, delivery_info=message.delivery_info, **replying, **_read_dependents(message))
 
 
 def _read_dependents(message: Any) -> dict[str, Any]:

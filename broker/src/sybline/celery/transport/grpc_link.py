@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
+from sybline.celery.transport.orphans import OrphanPoller
 from sybline.client.declarations import JOBS_SINCE
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
@@ -14,6 +15,7 @@ from sybline.v1 import admin_pb2, queues_pb2
 # State versions.
 _FREES_KEYS_SINCE: Final = 9
 _EXPIRES_KEYS_SINCE: Final = 10
+_ORPHANS_SINCE: Final = 10
 _SLOTS_AND_LIMITS_SINCE: Final = 10
 
 
@@ -68,6 +70,9 @@ class GrpcLink:
     def is_last_attempt(self, message: Any) -> bool:
         lease = message.channel.unacked.get(message.delivery_tag)
         return isinstance(lease, Lease) and 0 < lease.subscription.max_attempts <= lease.message.failures + 1
+
+    def watch_orphans(self, consumer: Any, on_orphan: Callable[..., object]) -> Callable[[], None] | None:
+        return OrphanPoller(consumer, on_orphan, lambda: self._has_version(consumer.channel, _ORPHANS_SINCE)).poll
 
     def is_redriven(self, message: Any) -> bool:
         lease = message.channel.unacked.get(message.delivery_tag)

@@ -21,6 +21,7 @@ from sybline.state_machine.versions import (
     JOB_HISTORY,
     JOB_LIMITS,
     KEYS_FREED_BEFORE_RESULTS,
+    ORPHANS,
     RESCHEDULING,
     SCHEDULES,
 )
@@ -97,6 +98,16 @@ class FreeLeasedKey(Command, frozen=True, tag=217):
     queue: str
     digest: bytes
     since = KEYS_FREED_BEFORE_RESULTS
+
+
+class ClaimOrphan(Command, frozen=True, tag=218):
+    """Claim a job whose worker died at its last attempt, or report that its failure is stored (N-13)."""
+
+    caller: Caller
+    queue: str
+    position: int
+    is_done: bool
+    since = ORPHANS
 
 
 class RunNow(Command, frozen=True, tag=212):
@@ -271,6 +282,7 @@ QueueCommand: TypeAlias = (
     | CancelByKey
     | FreeKey
     | FreeLeasedKey
+    | ClaimOrphan
     | RunNow
     | Reschedule
     | Redrive

@@ -18,6 +18,7 @@ from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
 from sybline.state_machine.queues.structures.group_limits import CommonLimits
 from sybline.state_machine.queues.structures.messages import QueueMessages
+from sybline.state_machine.queues.structures.orphan import Orphan
 from sybline.state_machine.queues.structures.schedule_table import ScheduleTable
 from sybline.state_machine.queues.structures.subscribers import Announcement, Subscribers
 from sybline.state_machine.queues.structures.throttle import Throttle
@@ -98,6 +99,7 @@ class Queue(QueueMessages):
         "name",
         "number",
         "options",
+        "orphans",
         "policies",
         "producers",
         "schedules",
@@ -129,6 +131,7 @@ class Queue(QueueMessages):
         self.has_job_defaults = False  # See `job_defaults.py`.
         self.default_history_ms = 0  # The `job_history_ms` of its job defaults.
         self.job_limits: JobLimits | None = None  # They are empty, and not None, once a deployment has removed them.
+        self.orphans: dict[int, Orphan] = {}  # By position, oldest first; see `orphans.py`.
         self.coverage: HistoryCoverage | None = None  # Only the stream with a job history has it.
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.is_stream:

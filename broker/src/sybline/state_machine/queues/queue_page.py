@@ -20,6 +20,7 @@ from sybline.state_machine.queues.structures.group_limits import GroupLimits, Gr
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.lanes import LanesPages
+from sybline.state_machine.queues.structures.orphan import Orphan
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.schedule_table import decode_rows, new_table
@@ -99,6 +100,7 @@ class QueuePage(Stored, frozen=True):
     coverage: HistoryCoverage | None = None
     suspects: tuple[_PageNumbers, ...] = ()
     job_limits: JobLimits | None = None
+    orphans: tuple[Orphan, ...] = ()
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -121,6 +123,7 @@ class QueuePage(Stored, frozen=True):
         **dict.fromkeys(("default_history_ms", "coverage"), versions.JOB_HISTORY),
         "has_job_defaults": versions.JOB_DEFAULTS,
         "job_limits": versions.JOB_LIMITS,
+        "orphans": versions.ORPHANS,
     }
 
 
@@ -178,6 +181,7 @@ class PagedQueue(Queue):
             default_history_ms=self.default_history_ms,
             coverage=self.coverage,
             job_limits=self.job_limits,
+            orphans=tuple(self.orphans.values()),
             deleted=self.deleted,
             group_limits=None if self.group_limits is None else self.group_limits.add_to_checkpoint(capture),
             errors=() if self.errors is None else self.errors.add_to_checkpoint(capture),
@@ -208,6 +212,7 @@ class PagedQueue(Queue):
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
         queue.delays_for = saved.delays_for
+        queue.orphans = {each.position: each for each in saved.orphans}
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
         queue.consumers = None if saved.consumers is None else frozenset(saved.consumers)
@@ -337,6 +342,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *filter(None, (queue.deleted, queue.has_job_defaults, queue.delays_for)),
         *filter(None, (queue.default_history_ms, queue.coverage)),
         *(() if queue.job_limits is None else (queue.job_limits,)),
+        *queue.orphans.values(),
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
         *(map(expand, queue.suspects.stored_tables) if queue.suspects else ()),

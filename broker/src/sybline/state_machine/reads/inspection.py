@@ -8,13 +8,13 @@ from msgspec import Struct
 from sybline.state_machine.commands import Owner, Redrive
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.permissions import access
-from sybline.state_machine.queues import options, peeking
+from sybline.state_machine.queues import options, orphans, peeking
 from sybline.state_machine.queues.dead_lettering import redrive
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.structures.group_limits import GroupException
 from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.reads.results import AccessList
-from sybline.state_machine.replies import Moved, Rejected
+from sybline.state_machine.replies import Delivery, Moved, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
 
@@ -41,6 +41,20 @@ class InspectionReads:
         """Return the attempt limit of a queue with job defaults, or 0 if it lacks either."""
         found = self._state.queues.get(queue)
         return max(0, found.config.retry_limit) if found is not None and found.has_job_defaults else 0
+
+    def has_orphan(self, queue: QueueKey, position: int) -> bool:
+        """Return whether a queue remembers an orphan (N-13)."""
+        return (found := self._state.queues.get(queue)) is not None and position in found.orphans
+
+    def find_orphan(self, queue: QueueKey, now_ms: int) -> tuple[int, QueueKey, Delivery] | None:
+        """Return the position of an orphan that can be claimed, and the queue and the message to read for it."""
+        found = self._state.queues.get(queue)
+        for orphan in () if found is None else found.orphans.values():
+            if orphans.is_claimable(self._state, orphan, now_ms):
+                target = self._state.numbers[orphan.target].key
+                letter = next(self.peek(target, orphan.key - 1))
+                return orphan.position, target, Delivery(letter.position, 1, letter.size_bytes, 0, 0)
+        return None
 
     def option_sources(self, queue: QueueKey) -> dict[str, str]:
         """Map each option that is not the queue's own to its source, such as "policy"."""

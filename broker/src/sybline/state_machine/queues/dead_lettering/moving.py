@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.queues import removal, side_tables, uniqueness
+from sybline.state_machine.queues import orphans, removal, side_tables, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import DUE, DeadLetterInfo, add_death
 from sybline.state_machine.queues.dead_lettering.move_plans import MovePlan, plan_move, splits_routes
@@ -216,6 +216,8 @@ def append_moved_message(
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
     target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
+    if dead_letter_info is not None:
+        orphans.note_arrival(state, dead_letter_info.queue, position, target, key)
     for arrive in arrivals:
         arrive(state, target, key)
     if marks is UNMARKED and target.is_plain:

@@ -11,7 +11,7 @@ from msgspec import structs
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.queues import side_tables
+from sybline.state_machine.queues import orphans, side_tables
 from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, dead_letter_or_drop
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED
 from sybline.state_machine.queues.queue import Queue
@@ -67,6 +67,8 @@ def handle_failed_attempt(
     if limit is None or span.failures < limit:
         requeue_with_backoff(state, queue, span, delay_ms)
     elif queue.has_dead_letter_target:
+        if not by_client:  # Only a single message fails in that way.
+            orphans.note_orphan(state, queue, span.key)
         dead_letter(state, queue, span, DELIVERY_LIMIT)
     elif by_client:
         remove(state, queue, span, DELIVERY_LIMIT)

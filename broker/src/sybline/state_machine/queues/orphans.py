@@ -1,0 +1,80 @@
+"""Lets one worker store the failure of a job whose own worker died at its last attempt (N-13, ADR-0070).
+
+The job becomes a dead letter as usual. Its queue only remembers where that is.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from sybline.state_machine import versions
+from sybline.state_machine.commands import ClaimOrphan
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.orphan import Orphan
+from sybline.state_machine.replies import AnyReply, Moved, Rejected
+from sybline.state_machine.state import State
+
+ORPHANS_MAX: Final = 1_000  # For each queue. Workers without our package claim none.
+ORPHAN_KEPT_MS: Final = 86_400_000  # As long as Celery keeps a result.
+CLAIM_MS: Final = 30_000
+CLAIMS_MAX: Final = 5  # An error callback may kill its worker too.
+
+
+def note_orphan(state: State, queue: Queue, key: int) -> None:
+    """Remember a job that is about to become a dead letter."""
+    if state.version >= versions.ORPHANS and queue.has_job_defaults:
+        position = queue.moves.body_position(key)
+        _put(state, queue, position, Orphan(position, state.now_ms + ORPHAN_KEPT_MS, 0, 0, 0, 0))
+
+
+def note_arrival(state: State, source: str, position: int, target: Queue, key: int) -> None:
+    """Note where a dead letter has gone, if it is the first copy of an orphan."""
+    if (queue := state.vhosts[target.vhost].queues.get(source)) is None:
+        return
+    if (orphan := queue.orphans.get(position)) is not None and not orphan.key:
+        queue.mark_dirty()
+        queue.orphans[position] = replace(orphan, target=target.number, key=key)
+
+
+def is_claimable(state: State, orphan: Orphan, now_ms: int) -> bool:
+    """Return whether an orphan is still a dead letter, and no worker is busy with it."""
+    return bool(orphan.key) and orphan.claimed_until_ms <= now_ms and _is_open(state, orphan, now_ms)
+
+
+def _is_open(state: State, orphan: Orphan, now_ms: int) -> bool:
+    if orphan.expires_ms <= now_ms or orphan.claims >= CLAIMS_MAX:
+        return False
+    target = state.numbers.get(orphan.target)
+    return not orphan.key or (target is not None and target.moves.is_moved(orphan.key))
+
+
+def _put(state: State, queue: Queue, position: int, orphan: Orphan | None) -> None:
+    """Replace or remove a record, and drop the oldest ones that have expired or exceed the limit."""
+    queue.mark_dirty()
+    orphans = queue.orphans
+    orphans.pop(position, None)
+    if orphan is not None:
+        orphans[position] = orphan
+    while orphans:
+        oldest = next(iter(orphans.values()))
+        if len(orphans) <= ORPHANS_MAX and _is_open(state, oldest, state.now_ms):
+            return
+        del orphans[oldest.position]
+
+
+def decide_claim_orphan(state: State, meta: Meta, command: ClaimOrphan) -> Decision:
+    """Handle ClaimOrphan. The reply is 1 if the caller has got the claim, or has ended it."""
+    if isinstance(queue := find_consumed_queue(state, command.caller, command.queue), Rejected):
+        return queue
+    orphan = queue.orphans.get(command.position)
+    if orphan is None or not (orphan.claims if command.is_done else is_claimable(state, orphan, state.now_ms)):
+        return Moved(0)
+
+    def change() -> AnyReply:
+        claimed = replace(orphan, claims=orphan.claims + 1, claimed_until_ms=state.now_ms + CLAIM_MS)
+        _put(state, queue, orphan.position, None if command.is_done else claimed)
+        return Moved(1)
+
+    return change
