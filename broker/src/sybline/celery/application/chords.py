@@ -48,11 +48,14 @@ class ChordCounting(Extension):
 
     def chord_error_from_stack(self, callback: Any, exc: BaseException | None = None) -> Any:
         """Fail a body, and also what waits for it. Celery forgets an outer chord, and before 5.7 the later links."""
+        is_guarded = any(_is_from(self, each) for each in _GUARDED)
+        waiting = list(_list_waiting(callback)) if is_guarded and exc is not None else []
+        if waiting and callback.get("subtask_type") != "group" and not callback.id:  # Celery 5.3 would raise.
+            callback["options"]["task_id"] = waiting[-1].id
         outcome = self._inherited.chord_error_from_stack(callback, exc)
-        if exc is not None and any(_is_from(self, each) for each in _GUARDED):
-            for task in _list_waiting(callback):
-                is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
-                self._inherited.mark_as_failure(task.id, exc, request=task, store_result=is_pending)
+        for task in waiting:
+            is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
+            self._inherited.mark_as_failure(task.id, exc, request=task, store_result=is_pending)
         return outcome
 
     def on_chord_part_return(self, request: Any, state: str, *values: Any, **options: Any) -> Any:

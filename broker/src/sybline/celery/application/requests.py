@@ -174,6 +174,8 @@ class JobRequest(Extension):
             signals.task_failure.connect(on_task_failure, weak=False)
             stack.callback(signals.task_failure.disconnect, on_task_failure)
             self._inherited.on_failure(*values, **options)
+        if self._is_ack_due and self.id not in failed and self._inherited.chord:  # No later run will count this part.
+            given_up.pass_on_success(self.task.app, self.message)
         return self.id in failed
 
     @contextmanager
