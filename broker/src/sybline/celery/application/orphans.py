@@ -7,6 +7,7 @@ from typing import Any
 from celery import bootsteps
 from kombu.common import ignore_errors
 
+from sybline.celery.application.consuming import JobConnection
 from sybline.celery.application.given_up import end_orphan
 from sybline.jobs import orphans
 
@@ -14,7 +15,7 @@ from sybline.jobs import orphans
 class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
     """Polls for the orphans of one `JobConsumer`. The loop never waits for the broker's response."""
 
-    requires = ("celery.worker.consumer.tasks:Tasks",)
+    requires = (JobConnection,)  # That step moves the consumers to another channel.
     _timer: Any = None
 
     def include_if(self, consumer: Any) -> bool:
@@ -37,7 +38,7 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
 
     def stop(self, consumer: Any) -> None:
         if self._timer is not None:
-            self._timer.cancel()
+            getattr(self._timer, "entry", self._timer).cancel()  # A green pool returns the greenlet of the first call.
 
     def shutdown(self, consumer: Any) -> None:
         self.stop(consumer)
