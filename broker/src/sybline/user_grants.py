@@ -24,6 +24,7 @@ CELERY_EXTRAS: Final = "celeryExtras"
 RPC_QUEUES: Final = "<celery-rpc>"  # In a role, it stands for the names of the queues of `rpc://` results.
 # Such a name is a name-based UUID, which identifies a thread.
 RPC_QUEUE_NAME: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+REPLACE_MARK: Final = "<replace>"  # Before a name under PurgeQueue, it lets the queue's workers replace jobs (F-23).
 _DECLARE: Final = ("CreateQueue", "AddRoutingKey")
 _Part: TypeAlias = tuple[Sequence[str], Sequence[str]]  # Actions, and the names on which they are allowed.
 EXTRAS: Final[Mapping[str, _Part]] = {
@@ -75,6 +76,11 @@ def _expand_celery(queues: Sequence[str]) -> Iterator[_Part]:
 def _expand_celery_additions(queues: Sequence[str]) -> Iterator[_Part]:
     if queues:
         yield ("AddRoutingKey", *_PUBLISH), list(_list_pairs(queues))
+        yield _allow_replacing(queues)
+
+
+def _allow_replacing(queues: Sequence[str]) -> _Part:
+    return ("PurgeQueue",), [REPLACE_MARK + each for each in queues]
 
 
 def _list_pairs(queues: Sequence[str]) -> Iterator[str]:
@@ -94,11 +100,14 @@ def _with_suffix(names: Sequence[str], suffix: str) -> list[str]:
 def _expand_direct(nodes: Sequence[str]) -> Iterator[_Part]:
     if nodes:
         yield (*_DECLARE, *_PUBLISH, *_CONSUME), _with_suffix(nodes, ".dq2")
+        yield _allow_replacing(_with_suffix(nodes, ".dq2"))
         yield ("CreateQueue",), [_DIRECT_EXCHANGE]
         yield ("AddRoutingKey", *_PUBLISH), [f"{_DIRECT_EXCHANGE}/{each}" for each in nodes]
 
 
 def _expand_dramatiq(queues: Sequence[str]) -> Iterator[_Part]:
     if queues:
-        yield ("CreateQueue", *_PUBLISH, *_CONSUME), [*queues, *_with_suffix(queues, DRAMATIQ_DELAYED)]
+        consumed = [*queues, *_with_suffix(queues, DRAMATIQ_DELAYED)]
+        yield ("CreateQueue", *_PUBLISH, *_CONSUME), consumed
+        yield _allow_replacing(consumed)
         yield ("CreateQueue",), _with_suffix(queues, DRAMATIQ_FAILED)

@@ -149,7 +149,7 @@ PROBATION: Final = 10  # A suspect stops restricting a worker that survives it f
 MEMBER_LOSSES: Final = 10  # The death of a member blames no message (N-12).
 ORPHANS: Final = 10  # A queue remembers the jobs whose worker died at their last attempt (N-13).
 RPC_PATTERN: Final = 10  # In a role, `<celery-rpc>` allows the queues of Celery's `rpc://` results.
-WORKERS_REPLACE_JOBS: Final = 10  # Whoever may create and consume a queue may replace its jobs (F-23).
+WORKERS_REPLACE_JOBS: Final = 10  # In a role, `<replace>QUEUE` lets the workers of a queue replace its jobs (F-23).
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
 NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-15).
 

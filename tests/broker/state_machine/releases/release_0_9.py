@@ -58,7 +58,8 @@ def pattern_of_result_queues_is_an_ordinary_name(log):
 def replacement_needs_the_permission_to_purge(log):
     log.queue("q", unique_until="delivery")
     actions = ("CreateQueue", "GetMessages", "BatchAck", "SubmitMessage", "SubmitBatchedMessages")
-    log.do(c.CreateRole(log.root, "worker", "{}", tuple(c.Permission(each, ("q",), ()) for each in actions)))
+    allowed = *(c.Permission(each, ("q",), ()) for each in actions), c.Permission("PurgeQueue", ("<replace>q",), ())
+    log.do(c.CreateRole(log.root, "worker", "{}", allowed))
     log.root = log.user("ann", "worker")
     log.send("q", headers={"x-deduplication-header": "k", "x-unique-replace": True})
     assert log.ids("q") == []

@@ -18,6 +18,7 @@ from sybline.state_machine.permissions.subject import Subject, Verdict, destinat
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import account_of
+from sybline.user_grants import REPLACE_MARK
 
 _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
 # RabbitMQ wants permissions for server-named queues, but none for direct reply-to.
@@ -69,11 +70,13 @@ class ReplaceJob(Struct, gc=False):
         return None if rejected is None or self._is_worker(who) else rejected
 
     def _is_worker(self, who: Subject) -> bool:
-        """Return whether the user runs the queue's jobs and sets its options, and so could drop any of them anyway."""
+        """Return whether a role allows only replacements, and the user runs the queue's jobs and sets its options."""
         name, ceiling = self.queue.name, who.grants.grant_unless_denied(Action.PURGE_QUEUE)
         if who.state.version < versions.WORKERS_REPLACE_JOBS or self.queue.delays_for or self.queue.dead_letter_of:
             return False
         if ceiling is None or ceiling.denies(name) or who.check_sources(Action.PURGE_QUEUE, name):
+            return False
+        if not who.role_allows(Action.PURGE_QUEUE, REPLACE_MARK + name):
             return False
         may_consume = not any(Consume(name, each).check(who) for each in (Action.GET_MESSAGES, Action.BATCH_ACK))
         return may_consume and who.may(Action.CREATE_QUEUE, on=name)
