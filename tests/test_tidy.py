@@ -176,6 +176,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.
         "broker/src/sybline/celery/beat/own_tick.py",  # Likewise.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
+        "broker/src/sybline/celery/application/background.py",  # It logs the error of a backend or a hook.
         "broker/src/sybline/celery/application/batches.py",  # It completes its report, and raises the error again.
         "broker/src/sybline/celery/application/given_up.py",  # It logs the error of a backend or a callback.
         "broker/src/sybline/dramatiq/broker.py",  # It keeps the running job, and raises the error again.
