@@ -11,6 +11,8 @@ exclude_docs: |
 # Beside the ADRs, the pages that have moved (docs/generate/redirects.yaml).
 not_in_nav: |
   adr/*
+  job-figures.md
+  job-page.md
   operations/damaged-log.md
   operations/state-checks.md
   reference/group-limits.md
@@ -74,9 +76,7 @@ nav:
       - Be on call:
           - on-call.md
           - finding-jobs.md
-          - job-page.md
           - job-history.md
-          - job-figures.md
           - retries.md
           - dead-letters.md
       - Leave again:

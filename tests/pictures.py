@@ -17,7 +17,7 @@ from tests.support.console_scene import PAGES, log_in, open_shop, serve_console,
 from tests.support.job_scene import fail_a_job, run_jobs
 
 FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
-FAILED_AT: Final = datetime(2030, 1, 31, 8, 12, 38, tzinfo=UTC)  # As in the example of docs/job-page.md.
+FAILED_AT: Final = datetime(2030, 1, 31, 8, 12, 38, tzinfo=UTC)
 QUALITY: Final = 80
 DESK, PHONE = ViewportSize(width=1280, height=800), ViewportSize(width=390, height=800)
 # What moved while the page was built may be drawn a fraction of a point beside its place. So everything is drawn anew.

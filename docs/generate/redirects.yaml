@@ -39,6 +39,20 @@ consuming.md:
   long-jobs-through-restarts: long-jobs.md
 getting-started.md:
   next-steps: index.md
+job-figures.md:
+  "": job-history.md#figures
+  job-figures: job-history.md#figures
+  warnings: job-history.md#warnings
+job-history.md:
+  job-history: job-history.md#history
+job-page.md:
+  "": finding-jobs.md#a-jobs-page
+  a-jobs-page: finding-jobs.md#a-jobs-page
+  four-questions: finding-jobs.md#more-questions
+  states: finding-jobs.md#states
+  why-it-failed: finding-jobs.md#why-did-these-fail
+  where-it-runs: finding-jobs.md#where-it-runs
+  actions: finding-jobs.md#actions
 kubernetes-resources.md:
   conditions: reference/operator.md#conditions
 kubernetes.md:

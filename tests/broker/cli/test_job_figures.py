@@ -1,4 +1,4 @@
-"""The figures for each job name, as docs/job-figures.md and its reference have them."""
+"""The figures for each job name, as docs/job-history.md and its reference have them."""
 
 import json
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""docs/job-page.md on the command line: states, causes, workers, times, rescheduling and warnings."""
+"""docs/finding-jobs.md on the command line: states, causes, workers, times, rescheduling and warnings."""
 
 import asyncio
 import json
