@@ -13,3 +13,9 @@ def test_grant_for_as_many_queues_as_release_0_9_allowed_fits_into_a_role(length
     allowed = expand_grants({"celery": queues})
     parse_role_permissions("app", [pb.Right(action=action, allow=names) for action, names in allowed.items()])
     assert set(queues) <= set(allowed["GetMessages"])
+
+
+def test_grant_for_as_long_a_prefix_as_release_0_9_allowed_fits_into_a_role() -> None:
+    allowed = expand_grants({"celery": ["jobs", "a" * 254 + "*"]})
+    parse_role_permissions("app", [pb.Right(action=action, allow=names) for action, names in allowed.items()])
+    assert "<replace>jobs" in allowed["PurgeQueue"]

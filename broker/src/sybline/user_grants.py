@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from sybline import limits
@@ -75,12 +75,17 @@ def _expand_celery(queues: Sequence[str]) -> Iterator[_Part]:
 
 def _expand_celery_additions(queues: Sequence[str]) -> Iterator[_Part]:
     if queues:
-        yield ("AddRoutingKey", *_PUBLISH), list(_list_pairs(queues))
+        yield ("AddRoutingKey", *_PUBLISH), _without_too_long(_list_pairs(queues))
         yield _allow_replacing(queues)
 
 
 def _allow_replacing(queues: Sequence[str]) -> _Part:
-    return ("PurgeQueue",), [REPLACE_MARK + each for each in queues]
+    return ("PurgeQueue",), _without_too_long(REPLACE_MARK + each for each in queues)
+
+
+def _without_too_long(names: Iterable[str]) -> list[str]:
+    """One name above the limit would have the whole role rejected."""
+    return [each for each in names if len(each.encode()) <= limits.QUEUE_NAME_BYTES_MAX]
 
 
 def _list_pairs(queues: Sequence[str]) -> Iterator[str]:
