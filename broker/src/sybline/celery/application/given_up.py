@@ -71,10 +71,18 @@ def fail_message(app: Any, message: Any, error: Exception) -> None:
 
 def end_orphan(app: Any, message: Any) -> bool:
     """End a task whose worker died at its last attempt. Return False if that must be tried again."""
-    if (has_succeeded := pass_on_success(app, message)) is False:
-        log.error("The task %s has failed: %s", (message.headers or {}).get("id"), orphans.ERROR_TEXT)
-        fail_message(app, message, WorkerLostError(orphans.ERROR_TEXT))
-    return has_succeeded is not None
+    if (has_succeeded := pass_on_success(app, message)) is not False:
+        return has_succeeded is not None
+    log.error("The task %s has failed: %s", (message.headers or {}).get("id"), orphans.ERROR_TEXT)
+    context, error = _read_context(message), WorkerLostError(orphans.ERROR_TEXT)
+    try:
+        if context is not None and not context.ignore_result:  # On its own, so that a callback's error repeats nothing.
+            app.tasks.get(context.task, app).backend.store_result(context.id, error, states.FAILURE, request=context)
+    except Exception:  # An error of the backend must not stop the worker.
+        log.exception("The failure of the task %s could not be stored", context.id)
+        return False
+    fail_message(app, message, error)
+    return True
 
 
 def pass_on_success(app: Any, message: Any) -> bool | None:
