@@ -15,10 +15,9 @@ _PAUSE_S: Final = 0.004
 class PipelineLinger:
     """Delays the next proposal of a connection while its client keeps sending without waiting for confirms."""
 
-    __slots__ = ("_flush", "_pipelined", "_timer")
+    __slots__ = ("_pipelined", "_timer")
 
-    def __init__(self, flush: Callable[[], None]) -> None:
-        self._flush = flush
+    def __init__(self) -> None:
         self._pipelined = 0  # Since a pause last ended a linger.
         self._timer: asyncio.TimerHandle | None = None
 
@@ -26,16 +25,19 @@ class PipelineLinger:
         """Count a job that has arrived before the confirm of an earlier message."""
         self._pipelined += 1
 
-    def should_linger(self, waiting: int) -> bool:
-        """Return whether the waiting messages should wait for more. If so, a timer calls `flush` again."""
+    def should_linger(self, waiting: int, flush: Callable[[], None]) -> bool:
+        """Return whether the waiting messages should wait for more. If so, a timer calls `flush` again.
+
+        Only the timer keeps `flush`, so that a closed connection is freed without the garbage collector.
+        """
         if self._pipelined < _PIPELINED_MIN or waiting >= _WAITING_MAX:
             return False
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_PAUSE_S, self._check_for_pause, self._pipelined)
+            self._timer = asyncio.get_running_loop().call_later(_PAUSE_S, self._check_for_pause, self._pipelined, flush)
         return True
 
-    def _check_for_pause(self, pipelined_before: int) -> None:
+    def _check_for_pause(self, pipelined_before: int, flush: Callable[[], None]) -> None:
         self._timer = None
         if self._pipelined == pipelined_before:
             self._pipelined = 0
-        self._flush()
+        flush()

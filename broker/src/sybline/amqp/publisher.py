@@ -197,7 +197,7 @@ class AmqpPublisher:
         self._is_closed = self.has_failed = False
         self._added = self._finished = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()  # With the count that each waits for.
-        self._linger = PipelineLinger(self.flush)
+        self._linger = PipelineLinger()
 
     def add(self, message: PendingPublish) -> None:
         """Queue a message. Call `flush` after the last one."""
@@ -227,7 +227,8 @@ class AmqpPublisher:
         """Propose the next batch, unless one is in flight or more of its messages are about to arrive."""
         if self._in_flight or self._is_closed or not self._waiting:
             return
-        if self._waiting[-1].producer and not self._waiters and self._linger.should_linger(len(self._waiting)):
+        may_linger = self._waiting[-1].producer and not self._waiters
+        if may_linger and self._linger.should_linger(len(self._waiting), self.flush):
             return
         batch = _Batch(self._client, self._waiting)
         self._in_flight = batch.messages
