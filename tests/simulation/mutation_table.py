@@ -24,8 +24,9 @@ from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.replication.state_check import StateCheck
 from sybline.state_machine import batches
 from sybline.state_machine.checkpoints.pages import Paged
+from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.queues.enqueue import appending, publishing
+from sybline.state_machine.queues.enqueue import appending
 from sybline.storage import files, incremental, snapshot
 from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
@@ -453,12 +454,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- requests (P-9, ADR-0003)
     Mutation(
         "a frame that a producer sends again is stored once",
-        off(publishing, "decide_enqueue_frame", "last and command.sequence <= last", "False"),
+        off(Producers, "check_sequence", "row.sequence and frame.sequence <= row.sequence", "False"),
         BROKER,
     ),
     Mutation(
         "a frame does not overtake the one before it",
-        off(publishing, "decide_enqueue_frame", "command.after != last", "False"),
+        off(Producers, "check_sequence", "frame.after == row.sequence", "True"),
         BROKER,
     ),
     Mutation(
