@@ -214,7 +214,7 @@ def downgraded(tmp_path_factory, wheel):
     """All extras and the tools of the tests, after an application has downgraded the client's packages."""
     install = Install(tmp_path_factory.mktemp("downgraded"), wheel, ",".join(EXTRAS))
     tools = "pytest-asyncio", "pytest-timeout", "hypothesis", "opentelemetry-sdk", "pika", "pamqp", "cronsim"
-    install.add("--constraint", LOCK, *tools)
+    install.add("--constraint", LOCK, *tools, "greenlet", "django-celery-beat")
     install.add_lowest(
         *PROJECT["dependencies"], "grpcio-health-checking>=1.62", "grpcio-reflection>=1.62", "grpcio-status>=1.62"
     )
