@@ -287,8 +287,7 @@ class Model(Messages):
             return reason, 0
         latest_ms = self.timer_ms + limits.DELAY_MS_MAX + limits.CLOCK_SKEW_MS_MAX
         in_time = next((at for at, each in enumerate(messages) if each.due_ms > latest_ms), len(messages))
-        role = self._roles.get(command.caller.user) if in_time and messages[0].rule.replaces else None
-        if role and not all(role.may_replace(each.name, self) for each in self._queues_of(command, number)):
+        if in_time and messages[0].rule.replaces and command.caller.user in self._roles:  # No such role may purge.
             return Reason.FORBIDDEN, 0
         if fit(in_time):
             return Reason.DELAY_TOO_LONG if in_time < len(messages) else None, in_time

@@ -55,11 +55,6 @@ class Role:
         is_reply = not exchange and is_reply_queue(key)
         return is_reply or self.allows(Action.SUBMIT_BATCHED_MESSAGES, entity(exchange, key))
 
-    def may_replace(self, name: str, state: Messages) -> bool:
-        """No role may purge, and each may ack. So it must create and consume an ordinary queue (F-23)."""
-        may_get = self.allows(Action.GET_MESSAGES, name) or (is_reply_queue(name) and state.queues[name].user == "team")
-        return may_get and self.allows(Action.CREATE_QUEUE, name) and not _sources(name, state)
-
     def verdict(self, command: object, state: Messages) -> bool | None:
         """Return whether the command must be allowed or denied, or None if a cautious denial is acceptable."""
         match command:
