@@ -76,6 +76,17 @@ def test_briefly_unbound_pvc_is_not_reported_as_a_storage_failure(kube: Kube) ->
     assert reconcile_once(kube, "2026-01-01T00:00:03Z")["Degraded"]["reason"] == "PodsMissing"
 
 
+def test_pvc_that_the_scheduler_has_not_seen_is_reported_only_if_that_lasts(kube: Kube) -> None:
+    settle(kube)
+    add_claim(kube)
+    message = '0/3 nodes are available: persistentvolumeclaim "data-orders-0" not found. not found'
+    unplaced = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}
+    add_pod(kube, {"conditions": [unplaced]})
+    assert reconcile_once(kube, "2026-01-01T00:00:03Z")["Degraded"]["reason"] == "PodsMissing"
+    for text in shown(kube):
+        assert '"data-orders-0" not found' in text
+
+
 def test_broker_that_exits_at_startup_is_reported(kube: Kube) -> None:
     """This happens with the operator's image instead of the broker's."""
     settle(kube)

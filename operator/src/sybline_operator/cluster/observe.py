@@ -57,6 +57,8 @@ from sybline_operator.resource.spec import ClusterSpec
 
 AdminFactory = Callable[[Sequence[str], Credentials], BrokerAdmin | None]
 GATE_CLOSED: Final = "ReadinessGatesNotReady"  # The kubelet's reason for a closed readiness gate.
+# The scheduler may see a new pod before its PVC.
+_UNSEEN_CLAIM: Final = re.compile(r'persistentvolumeclaim "[^"]+" not found')
 # The message of the API server if only a quota on the number of StatefulSets rejects one more.
 _QUOTA: Final = re.compile(
     r"exceeded quota: .*used: count/statefulsets\.apps=(?P<used>\d+), limited: count/statefulsets\.apps=(?P<limit>\d+)"
@@ -244,7 +246,7 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
     are_containers_ready = conditions.get("ContainersReady", {}).get("status") == "True"
     is_lost = not is_ready and are_containers_ready and not is_gated
     unready_s, trouble = _unready_s(pod, now), why_pod_is_not_running(pod, BROKER)
-    if NO_DISK_YET in trouble and unready_s < limits.DISK_S:
+    if (NO_DISK_YET in trouble or _UNSEEN_CLAIM.search(trouble)) and unready_s < limits.DISK_S:
         trouble = ""
     if is_lost:
         trouble = f"{node} does not respond"
