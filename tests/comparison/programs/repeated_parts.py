@@ -8,10 +8,12 @@ import os
 import sys
 import threading
 import time
+from contextlib import suppress
 
 from celery import Celery, chain, chord, group, signals
 from celery.app.task import Context
 from celery.app.trace import build_tracer
+from kombu.exceptions import EncodeError
 
 import sybline.celery
 from sybline.celery.application import chords
@@ -113,6 +115,20 @@ def failed_part_fails_the_body():
     assert (take_bodies(), result.state) == ([], "FAILURE")
 
 
+def chord_that_is_sent_in_part_leaves_no_poll():
+    with suppress(EncodeError):
+        new_chord(0, object()).delay()
+        raise AssertionError("the second part cannot be serialized")
+    take("part")
+    assert sent == []
+
+
+def poll_has_the_tenant_of_the_parts():
+    chord([part.si(0).set(headers={"x-sybline-group": "acme"}), part.si(1)], body.s()).delay()
+    take("part")
+    assert [each["x-sybline-group"] for each in take("celery.chord_unlock")] == ["acme"]
+
+
 def second_run_ends_while_the_first_sends_the_body():
     last = run_all_but_the_last()
     second = threading.Thread(target=run, args=[last])
@@ -183,7 +199,9 @@ parts_run_twice()
 task_before_the_chord_runs_twice()
 second_run_ends_while_the_first_sends_the_body()
 process_dies_before_it_sends_the_body()
-if not BACKEND.startswith("db+"):  # There a poll sends the body.
+if BACKEND.startswith("db+"):  # There a poll sends the body.
+    poll_has_the_tenant_of_the_parts()
+else:
     part_is_killed_for_good_while_it_is_counted()
     success_of_a_dead_process_is_counted_once()
 if BACKEND.startswith("redis"):
@@ -192,4 +210,5 @@ if BACKEND.startswith("redis"):
     app.backend._chord_zset = False  # As with `result_chord_ordered=False`.
     parts_run_twice()
 failed_part_fails_the_body()
+chord_that_is_sent_in_part_leaves_no_poll()
 failure_of_a_nested_chord_reaches_the_end()

@@ -106,7 +106,7 @@ SEND_CHORD: Final = Patch(
     "sender",
     "celery:chord",
     "run",
-    "The task that polls a chord does not name the header, whose tenant it needs.",
+    "The task that polls a chord is sent before the header, and does not name it, although it needs its tenant.",
     ("header", "body", "partial_args"),
 )
 RETRY: Final = Patch(

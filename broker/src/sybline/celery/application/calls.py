@@ -14,6 +14,7 @@ from kombu.serialization import dumps, loads
 
 from sybline.celery import patches
 from sybline.celery.application.batches import flush_batches, open_batch
+from sybline.celery.application.chords import sending_poll_last
 from sybline.celery.application.connections import establish
 from sybline.celery.application.sending import has_setup
 from sybline.celery.application.task_headers import TaskHeaders, retry_cause, sent_chord
@@ -94,7 +95,7 @@ def _mark_duplicates(result: Any, ids: set[str]) -> None:
 
 def _send_chord(send: Callable[..., Any], _chord: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     call = _by_name(patches.SEND_CHORD.parameters, values, options)
-    with _setting(sent_chord, (call["header"], call["partial_args"] or ())):
+    with _setting(sent_chord, (call["header"], call["partial_args"] or ())), sending_poll_last():
         return send(*values, **options)
 
 

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
@@ -26,6 +27,7 @@ _LEASE_S: Final = 20  # A process that dies while it counts a part delays the ch
 _WAIT_MAX_S: Final = 900.0
 _POLL_S: Final = 0.2
 _IDS_PER_QUERY: Final = 500  # SQLite and Oracle limit them.
+_held_polls: ContextVar[list[Callable[[], object]] | None] = ContextVar("held_polls", default=None)
 log = logging.getLogger(__name__)
 
 
@@ -204,11 +206,31 @@ def extend_chord_polling(app: Any) -> None:
     extend(app.tasks["celery.chord_unlock"], _Polling)
 
 
+@contextmanager
+def sending_poll_last() -> Iterator[None]:
+    """Send a chord's poll after its parts. Celery sends it first, so it would never end if sending a part failed."""
+    held: list[Callable[[], object]] = []
+    token = _held_polls.set(held)
+    try:
+        yield
+    finally:
+        _held_polls.reset(token)
+    for send in held:
+        send()
+
+
 class _Polling(Extension):
     """Each poll sends the next one as a retry. So after one has run twice, two tasks with the same id go on polling."""
 
     app: Any
     request: Any
+
+    def apply_async(self, *values: Any, **options: Any) -> Any:
+        send = partial(self._inherited.apply_async, *values, **options)
+        if (held := _held_polls.get()) is None or not _is_from(self.app.backend, _SQLALCHEMY):
+            return send()
+        held.append(send)
+        return None  # Celery discards the poll's result.
 
     def run(self, group_id: str, callback: Any, *values: Any, **options: Any) -> Any:
         if self.request.id and _is_from(self.app.backend, _SQLALCHEMY):
