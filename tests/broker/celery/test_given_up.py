@@ -1,5 +1,6 @@
 """A worker ends its claim of an orphan only once the result backend has the failure."""
 
+import json
 from unittest.mock import patch
 
 from celery import Celery, uuid
@@ -15,3 +16,26 @@ def test_orphan_is_tried_again_after_a_failed_write() -> None:
         assert not end_orphan(app, message)
     assert end_orphan(app, message)
     assert app.AsyncResult(task_id).state == "FAILURE"
+
+
+def test_orphan_is_tried_again_until_its_chain_has_failed_and_calls_its_error_callback_once() -> None:
+    app, link_id, calls = Celery(backend="cache+memory://", set_as_current=False), uuid(), []
+    write = app.backend.set
+
+    @app.task(shared=False)
+    def on_error(request, _error, _traceback):
+        calls.append(request.id)
+        raise LookupError("a bug in the callback")
+
+    def write_all_but_the_link(key, value):
+        if link_id in str(key):
+            raise OSError("the backend is read-only")
+        write(key, value)
+
+    dependents = {"chain": [app.signature("next", task_id=link_id)], "errbacks": [on_error.s()]}
+    headers = {"id": uuid(), "task": "job"}
+    message = Message(json.dumps([[], {}, dependents]), headers=headers, content_type="application/json")
+    with patch.object(app.backend, "set", write_all_but_the_link):
+        assert not end_orphan(app, message)
+    assert end_orphan(app, message)
+    assert (app.AsyncResult(link_id).state, calls) == ("FAILURE", [headers["id"]])

@@ -31,6 +31,7 @@ USED: Final = {
         "amqp:Connection": "drain_events(timeout) blocking_read(timeout)",
     },
     "worker": {
+        "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback)",
         "kombu:Consumer": "_active_tags",
         "kombu.pidbox:Node": "handle_message(body,*)",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",

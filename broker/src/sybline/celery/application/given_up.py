@@ -74,14 +74,20 @@ def end_orphan(app: Any, message: Any) -> bool:
     if (has_succeeded := pass_on_success(app, message)) is not False:
         return has_succeeded is not None
     log.error("The task %s has failed: %s", (message.headers or {}).get("id"), orphans.ERROR_TEXT)
-    context, error = _read_context(message), WorkerLostError(orphans.ERROR_TEXT)
+    if (context := _read_context(message)) is None:
+        return True
+    backend, error = app.tasks.get(context.task, app).backend, WorkerLostError(orphans.ERROR_TEXT)
     try:
-        if context is not None and not context.ignore_result:  # On its own, so that a callback's error repeats nothing.
-            app.tasks.get(context.task, app).backend.store_result(context.id, error, states.FAILURE, request=context)
+        has_result = not context.ignore_result
+        backend.mark_as_failure(context.id, error, request=context, store_result=has_result, call_errbacks=False)
     except Exception:  # An error of the backend must not stop the worker.
         log.exception("The failure of the task %s could not be stored", context.id)
         return False
-    fail_message(app, message, error)
+    try:
+        if context.errbacks:
+            backend._call_task_errbacks(context, error, None)
+    except Exception:  # The application's error must neither stop the worker nor repeat the earlier callbacks.
+        log.exception("An error callback of the task %s has failed", context.id)
     return True
 
 
