@@ -113,4 +113,5 @@ def migrate():
 
 
 def web():
+    read_result("none")  # Loading the backend takes seconds while all processes start, and no deadline covers it.
     serve([single, countdown, batch, unique, chained, joined, joined, failing], read_result)
