@@ -65,11 +65,12 @@ with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory() as data, ExitSta
     os.environ.update(AMQP_URL=broker["amqp"], SHOP_DATABASE=f"{data}/shop.db", DJANGO_SETTINGS_MODULE="shop.settings")
     login = urlsplit(broker["amqp"])
     os.environ["SYBLINE_URL"] = f"sybline://{login.username}:{login.password}@{broker['members'][0]['grpc']}"
+    os.environ["SHOP_ROLE"] = "web"
     django.setup()
     call_command("migrate", run_syncdb=True, verbosity=0)
     for name in ("one", "two"):
         flags = ("--beat", "-c", "2", "-n", f"{name}@%h", "-f", f"{data}/{name}.log", "-s", f"{data}/{name}.schedule")
-        start(running, "celery", "-q", "-A", "shop", "worker", *flags)
+        start(running, "celery", "-q", "-A", "shop", "worker", *flags, env=os.environ | {"SHOP_ROLE": "worker"})
     running.callback(settings.INCIDENT.unlink, missing_ok=True)  # A stopping worker would wait for the hung task.
     print(f"Open {broker['console']} as {login.username}, with the password {unquote(login.password)}", flush=True)
     print(f"Look at the page Jobs. The workers' logs are in {data}. Ctrl-C removes everything.")

@@ -22,7 +22,8 @@ TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP
 SYBLINE_URL = os.environ.get("SYBLINE_URL")
 
 CELERY_BROKER_URL = os.environ["AMQP_URL"]
-CELERY_BROKER_TRANSPORT_OPTIONS = {"send_timeout": 20}  # A web request must not wait for the end of an alarm.
+if os.environ.get("SHOP_ROLE") == "web":  # A request must not wait for the end of an alarm, but a worker should.
+    CELERY_BROKER_TRANSPORT_OPTIONS = {"send_timeout": 20}
 CELERY_TASK_DEFAULT_QUEUE = "shop"
 CELERY_TASK_QUEUES = [Queue(name, routing_key=name) for name in ("shop", "payments", "exports")]
 CELERY_TASK_ROUTES = {"shop.tasks.charge": {"queue": "payments"}, "shop.tasks.export_orders": {"queue": "exports"}}

@@ -1,6 +1,7 @@
 """A support page that lists one merchant's failed tasks, and retries them. A real shop would require a login."""
 
 from functools import cache
+from heapq import merge
 from itertools import islice
 
 from django.conf import settings
@@ -9,7 +10,8 @@ from django.shortcuts import render
 
 import sybline
 
-FAILED = "shop-dlq"
+FAILED = [f"{each.name}-dlq" for each in settings.CELERY_TASK_QUEUES]
+SHOWN = 50
 
 
 @cache
@@ -23,9 +25,12 @@ def failed_tasks(request: HttpRequest, merchant: str) -> HttpResponse:
     page: dict[str, object] = {"merchant": merchant}
     try:
         if request.method == "POST":
-            page["retried"] = broker().redrive_jobs(FAILED, group=merchant)
-        page["count"] = broker().count_jobs(FAILED, group=merchant)
-        page["tasks"] = list(islice(broker().jobs(FAILED, group=merchant, newest_first=True), 50))
+            changes = [broker().redrive_jobs(queue, group=merchant) for queue in FAILED]
+            page["retried"] = sum(each.changed for each in changes)
+            page["kept"] = sum(each.kept for each in changes)
+        page["count"] = sum(broker().count_jobs(queue, group=merchant) for queue in FAILED)
+        listings = [broker().jobs(queue, group=merchant, newest_first=True) for queue in FAILED]
+        page["tasks"] = list(islice(merge(*listings, key=lambda job: job.at, reverse=True), SHOWN))
     except sybline.BrokerError as error:
         page["error"] = error
     return render(request, "failed_tasks.html", page, status=503 if "error" in page else 200)
