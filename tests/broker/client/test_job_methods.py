@@ -43,6 +43,13 @@ async def test_both_clients_list_and_count_the_jobs_of_one_tenant(api, failed):
     assert await failed.count_jobs("shop-dlq", until=jobs[0].at - timedelta(seconds=1)) == 0
 
 
+async def test_listing_reads_a_page_only_when_it_is_needed(failed):
+    jobs = failed.jobs("shop-dlq")
+    assert (await anext(jobs)).id == "0"
+    await failed.delete_jobs("shop-dlq", headers={"id": "11"})
+    assert [int(each.id) async for each in jobs] == list(range(1, 11))
+
+
 async def test_failed_jobs_are_found_by_the_name_of_their_own_queue(failed):
     jobs = [each async for each in failed.jobs("shop", job_state="failed")]
     assert pickle.loads(pickle.dumps(jobs)) == jobs
