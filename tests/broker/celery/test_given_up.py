@@ -24,7 +24,7 @@ def test_orphan_is_tried_again_until_its_chain_has_failed_and_calls_its_error_ca
 
     @app.task(shared=False)
     def on_error(request, _error, _traceback):
-        calls.append(request.id)
+        calls.append((request.args, request.kwargs))
         raise LookupError("a bug in the callback")
 
     def write_all_but_the_link(key, value):
@@ -34,8 +34,8 @@ def test_orphan_is_tried_again_until_its_chain_has_failed_and_calls_its_error_ca
 
     dependents = {"chain": [app.signature("next", task_id=link_id)], "errbacks": [on_error.s()]}
     headers = {"id": uuid(), "task": "job"}
-    message = Message(json.dumps([[], {}, dependents]), headers=headers, content_type="application/json")
+    message = Message(json.dumps([[7], {"to": "ann"}, dependents]), headers=headers, content_type="application/json")
     with patch.object(app.backend, "set", write_all_but_the_link):
         assert not end_orphan(app, message)
     assert end_orphan(app, message)
-    assert (app.AsyncResult(link_id).state, calls) == ("FAILURE", [headers["id"]])
+    assert (app.AsyncResult(link_id).state, calls) == ("FAILURE", [([7], {"to": "ann"})])

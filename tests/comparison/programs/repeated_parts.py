@@ -40,7 +40,7 @@ app.set_default()
 app.conf.update(task_track_started=True, task_publish_retry=False, broker_connection_timeout=1)
 app.conf.result_chord_join_timeout = 1
 chords._LEASE_S = 1
-sent, before_body = [], []
+sent, before_body, errbacks = [], [], []
 
 
 @app.task(name="part")
@@ -52,6 +52,11 @@ def part(number):
 @app.task(name="body")
 def body(results):
     return results
+
+
+@app.task(name="errback")
+def errback(_request, _error, _traceback, name):
+    errbacks.append(name)
 
 
 @signals.before_task_publish.connect
@@ -195,6 +200,14 @@ def failure_of_a_nested_chord_reaches_the_end():
     assert not pending, pending
 
 
+def error_callbacks_of_nested_chords_run_once():
+    inner = new_chord(0, -1).on_error(errback.s(name="inner"))
+    middle = chord([part.si(2), inner], body.s())
+    chord([part.si(3), middle], body.s()).on_error(errback.s(name="outer")).delay()
+    run(*take("part"))
+    assert errbacks == ["inner", "outer"], errbacks
+
+
 parts_run_twice()
 task_before_the_chord_runs_twice()
 second_run_ends_while_the_first_sends_the_body()
@@ -204,6 +217,7 @@ if BACKEND.startswith("db+"):  # There a poll sends the body.
 else:
     part_is_killed_for_good_while_it_is_counted()
     success_of_a_dead_process_is_counted_once()
+    error_callbacks_of_nested_chords_run_once()
 if BACKEND.startswith("redis"):
     assert app.backend.client.keys("*.lease.*") == []
     assert all(app.backend.client.ttl(each) > 0 for each in app.backend.client.keys("*.parts"))

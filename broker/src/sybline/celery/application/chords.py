@@ -16,6 +16,7 @@ import celery
 from celery import states
 from celery.app.task import Context
 from celery.canvas import maybe_signature
+from celery.utils.functional import maybe_list
 
 from sybline.celery.mixins import Extension, extend
 
@@ -54,6 +55,8 @@ class ChordCounting(Extension):
         waiting = list(_list_waiting(callback)) if is_guarded and exc is not None else []
         if waiting and callback.get("subtask_type") != "group" and not callback.id:  # Celery 5.3 would raise.
             callback["options"]["task_id"] = waiting[-1].id
+        if not _is_from(self, _SQLALCHEMY):  # There Celery itself fails both chords.
+            _leave_errbacks_to_outer_chords(callback, waiting)
         outcome = self._inherited.chord_error_from_stack(callback, exc)
         for task in waiting:
             is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
@@ -67,6 +70,16 @@ class ChordCounting(Extension):
         if request.id and request.group and _is_from(self, _DJANGO):
             return _count_in_django(self, request.group, count)
         return count()
+
+
+def _leave_errbacks_to_outer_chords(body: Any, waiting: list[Any]) -> None:
+    """Celery copies a chord's error callbacks to those in its header. Both fail here, so each would run twice."""
+    if outer := [each for task in waiting if task.chord and task.group for each in _list_errbacks(task.chord)]:
+        body["options"]["link_error"] = [each for each in _list_errbacks(body) if each not in outer]
+
+
+def _list_errbacks(signature: Any) -> list[Any]:
+    return list(maybe_list(signature["options"].get("link_error")) or ())
 
 
 def _list_waiting(signature: Any) -> Iterator[Any]:

@@ -112,7 +112,10 @@ def _read_context(message: Any) -> Any:
     if not all(isinstance(headers.get(each), str) for each in ("id", "task")):
         return None
     replying = {name: message.properties.get(name) for name in ("correlation_id", "reply_to")}
-    return Context(headers, delivery_info=message.delivery_info, **replying, **_read_dependents(message))
+    context = Context(headers, delivery_info=message.delivery_info, **replying, **_read_dependents(message))
+    with suppress(*MALFORMED):  # A task that cannot be decoded still gets its result.
+        context.args, context.kwargs, _ = message.payload
+    return context
 
 
 def _read_dependents(message: Any) -> dict[str, Any]:
