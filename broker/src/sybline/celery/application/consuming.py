@@ -107,9 +107,8 @@ class JobConsumer(StoppingConsumer):
     def connect(self) -> Any:
         self._queues_by_tag = {}
         if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
-            self.initial_prefetch_count = (
-                self.max_prefetch_count
-            )  # The command `autoscale` leaves the pool's size here.
+            # The command `autoscale` leaves the pool's size here.
+            self.initial_prefetch_count = self.max_prefetch_count
         return self._inherited.connect()
 
     def ensure_connected(self, conn: Any) -> Any:

@@ -34,15 +34,15 @@ class Slots:
         self._lock = threading.RLock()  # With some pools, the timer has a thread of its own.
         # The pool solo has one slot, but the prefetch of its concurrency.
         self._excess = self._qos.value - 1 if isinstance(consumer.pool, solo.TaskPool) else 0
-        self._orphans: WeakSet[Any] = WeakSet()  # The running tasks of lost connections, which the broker cannot count.
+        self._uncounted: WeakSet[Any] = WeakSet()  # The running tasks of lost connections. The broker knows none.
         if self._is_shared:
             self._use_own_channel()
             self._follow_prefetch()
             if not reduces_prefetch(consumer.app):
-                self._orphans.update(
+                self._uncounted.update(
                     each for each in tuple(state.active_requests) if each.hostname == consumer.hostname
                 )
-                self._watch_orphans()
+                self._watch_uncounted()
         elif self._order and consumer.link is not None:
             needed = "Sybline 0.10.0 or later" if self._is_exact else "worker_prefetch_multiplier = 1"
             log.warning("This worker takes from its queues in turn, because queue_order needs %s", needed)
@@ -63,11 +63,11 @@ class Slots:
 
         self._qos.callback = set_both
 
-    def _watch_orphans(self) -> None:
-        self._orphans = WeakSet(each for each in self._orphans if each in state.active_requests)
+    def _watch_uncounted(self) -> None:
+        self._uncounted = WeakSet(each for each in self._uncounted if each in state.active_requests)
         self._send()
-        if self._orphans and self._consumer.qos is self._qos:
-            self._consumer.timer.call_after(_POLL_S, self._watch_orphans)
+        if self._uncounted and self._consumer.qos is self._qos:
+            self._consumer.timer.call_after(_POLL_S, self._watch_uncounted)
 
     @contextmanager
     def withheld(self) -> Iterator[None]:
@@ -93,7 +93,7 @@ class Slots:
 
     def _send(self) -> None:
         with self._lock:
-            free = self._qos.value - self._added_prefetch - self._excess - len(self._orphans)
+            free = self._qos.value - self._added_prefetch - self._excess - len(self._uncounted)
             count = 0 if self._is_withheld else max(0, free + self._waiting)
             if self._is_shared and count != self._sent:
                 self._sent = count

@@ -24,12 +24,12 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.celery.application.task_options import find_options
 from sybline.celery.envelope import ETA_HEADER
+from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, is_next_run, to_delay_ms, without_key
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
 
-_ERROR_HEADER: Final = "x-exception-message"
 _DELIVERY_HEADERS: Final = (
     DELAY_HEADER,
     ETA_HEADER,
@@ -85,8 +85,8 @@ class TaskHeaders:
         """Return the caller's headers. A retry or a subtask may have copied some that are not true of it."""
         given, inherited = self._options.get("headers") or {}, self._inherited
         stale, kept = {WAITED_HEADER, UNIQUE_EXPIRES_HEADER}, {}
-        if given.get(_ERROR_HEADER) == inherited.get(_ERROR_HEADER):
-            stale.add(_ERROR_HEADER)
+        if given.get(ERROR_HEADER) == inherited.get(ERROR_HEADER):
+            stale.add(ERROR_HEADER)
         if SCHEDULE_HEADER in inherited:
             stale.update(SCHEDULE_HEADERS)
         key = inherited.get(UNIQUE_KEY_HEADER)
@@ -142,7 +142,7 @@ class TaskHeaders:
     def error_headers(self) -> dict[str, Any]:
         """Return the header with the exception that has caused a retry."""
         cause = retry_cause.get() if self._options.get("retries") else None
-        return {} if cause is None else {_ERROR_HEADER: describe_error(cause)}
+        return {} if cause is None else {ERROR_HEADER: describe_error(cause)}
 
 
 def with_resend_key(headers: dict[str, Any], key: str) -> dict[str, Any]:

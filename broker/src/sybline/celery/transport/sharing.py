@@ -41,9 +41,7 @@ class _SharedClientEntry:
 _lock = threading.Lock()  # never held during I/O
 _shared: dict[_Key, _SharedClientEntry] = {}
 _timeouts: dict[_Key, float] = {}  # when the last call timed out
-_last_members: dict[
-    _Key, int
-] = {}  # Where each closed client has ended. The next one must not find a silent one again.
+_last_members: dict[_Key, int] = {}  # Where each closed client ended, so that the next one skips a silent member.
 _accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the renewed file of each login that worked.
 
 
