@@ -20,6 +20,7 @@ async def test_requests_events_and_signals_have_the_same_fields(tmp_path: Path, 
         await sender.run(f"read_events({TASKS})")
         await worker.stop()
         await sender.run(f"read_events({TASKS})")  # The worker has flushed the last ones.
+        await sender.run("note_waits_of_a_group()")
 
     notes = await compare(tmp_path, scenario, scheme=scheme, layers=layer.split())
     assert notes["request of naive.eta"] == ["'2020-01-15T12:00:00'"]

@@ -1,11 +1,11 @@
-"""A task that is revoked while no worker runs, and one that requeues itself seven times."""
+"""Tasks that are revoked, rejected or unreadable, and a chord that fails inside another one."""
 
 import itertools
 import os
 
-from celery import Celery
+from celery import Celery, chord
 from celery.exceptions import Reject
-from observing import note
+from observing import note, wait_for
 
 app = Celery(broker=os.environ["BROKER_URL"], backend=os.environ["REDIS_URL"])
 if os.environ["CONVERTED"]:
@@ -26,12 +26,38 @@ def requeuing():
         raise Reject("busy", requeue=True)
 
 
+@app.task(acks_late=True)
+def rejecting():
+    raise Reject("never", requeue=False)
+
+
+@app.task
+def part(*_, fails=False):
+    if fails:
+        raise KeyError("part")
+
+
 def send():
     cancelled.apply_async(task_id="cancelled").revoke()
     requeuing.apply_async(task_id="requeuing")
+    rejecting.apply_async(task_id="rejecting")
+    with app.producer_or_acquire() as producer:
+        headers = {"id": "undecodable", "task": part.name}
+        producer.publish("[", "celery", headers=headers, content_type="application/json", content_encoding="utf-8")
+    inner = chord([part.si(), part.si(fails=True)], part.s().set(task_id="inner body"))
+    chord([part.si(), inner], part.s().set(task_id="outer body")).delay()
+
+
+def revoke_on_another_worker():
+    assert wait_for(app.control.ping)
+    app.control.revoke("revoked elsewhere", destination=["another@host"])
+    assert wait_for(app.control.ping)  # The worker has then read the command.
+    cancelled.apply_async(task_id="revoked elsewhere")
 
 
 def note_states():
-    for result in map(app.AsyncResult, ("cancelled", "requeuing")):
-        result.get(propagate=False)
-        note(f"state of {result.id}", result.state)
+    ending = "cancelled", "requeuing", "revoked elsewhere", "inner body"
+    assert wait_for(lambda: all(app.AsyncResult(each).ready() for each in ending))
+    part.delay().get()  # The worker has one process, so it has finished with all earlier tasks.
+    for each in (*ending, "rejecting", "undecodable", "outer body"):
+        note(f"state of {each}", app.AsyncResult(each).state)

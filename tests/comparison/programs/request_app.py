@@ -2,8 +2,10 @@
 
 import re
 from datetime import UTC, datetime
+from unittest import mock
 
-from celery import Celery, chord, signals
+from amqp import Channel
+from celery import Celery, chord, group, signals
 from kombu import Exchange, Producer, Queue
 from observing import BROKER_URL, IS_CONVERTED, REDIS_URL, note, noted, wait_for
 
@@ -38,6 +40,8 @@ def on_publish(signal, headers, **_):
 
 
 Producer.publish = publish_traced
+confirm_singly = mock.create_autospec(Channel.basic_publish_confirm, side_effect=Channel.basic_publish_confirm)
+Channel.basic_publish_confirm = confirm_singly
 signals.before_task_publish.connect(on_publish)
 signals.after_task_publish.connect(on_publish)
 
@@ -64,6 +68,13 @@ def send():
     stamped.stamp(tenant="acme")
     stamped.delay()
     chord([shown.si("part").set(headers={"color": "red"}) for _ in range(2)], shown.si("body"))()
+
+
+def note_waits_of_a_group():
+    """Note how often a group, with its `task-sent` events, waits for the confirm of a single message."""
+    before = confirm_singly.call_count
+    group(shown.si("part") for _ in range(20)).delay()
+    note("single confirms of a group", confirm_singly.call_count - before)
 
 
 def read_events(ends):
