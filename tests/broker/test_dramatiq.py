@@ -70,6 +70,18 @@ async def test_job_whose_retry_a_full_queue_rejects_is_a_dead_letter(sends_excep
         assert ("secret" in dead.error, "in fail" in str(dead.frames)) == (sends_exceptions,) * 2
 
 
+async def test_python_client_finds_failed_jobs_by_the_name_of_their_own_queue() -> None:
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        for account in ("acme", "globex"):
+            await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", (account,), {}, {}))
+        dramatiq.actor(fail, broker=broker, max_retries=0)
+        await work_until(broker, lambda: queue(amqp, "default.XQ").ready == 2)
+        assert await admin.count_jobs("default", job_state="failed") == 2
+        assert (await admin.redrive_jobs("default", contains="acme")).changed == 1
+        assert (await admin.delete_jobs("default", job_state="failed")).changed == 1
+        assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
+
+
 async def test_old_worker_retries_a_message_with_a_new_argument() -> None:
     async with serving() as (amqp, broker):
         await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {"full": True}, {}))

@@ -17,6 +17,7 @@ from sybline.client.job_values import JobChange, JobCounts, JobHistory, JobInfo,
 from sybline.client.listing import Calling
 from sybline.client.scans import PAGE_SIZE, Counts, Scan
 from sybline.client.status import log
+from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.v1 import queues_pb2 as pb
 
 
@@ -36,6 +37,9 @@ class JobMethods(ABC):
         """Let a scan read its queue's own dead-letter queue instead, if that has one."""
         found = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=scan.request.name))).queue
         options = found.effective_options if found.HasField("effective_options") else found.options
+        if options.dead_letter_routing_key == found.name + DRAMATIQ_FAILED:  # No other queue shares that one.
+            scan.request.name = options.dead_letter_routing_key
+            return
         if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
             log.warning("queue %s routes its dead letters elsewhere; name the queue that holds them", found.name)
         scan.request.name = found.dead_letter_queue or scan.request.name
