@@ -14,7 +14,7 @@ async def test_revocation_reaches_every_worker_and_given_up_tasks_have_a_result(
         sender = side.shell("sender", "endings_app")
         await sender.run("send()")
         side.start("worker", "-m", "celery", "-A", "endings_app", "worker", "-c", "1", "--without-mingle")
-        await sender.run("revoke_on_another_worker()")
+        await sender.run("send_after_revocations()")
         await sender.run("note_states()")
 
     await compare(tmp_path, scenario, layers=["celery-5.3"])

@@ -48,16 +48,19 @@ def send():
     chord([part.si(), inner], part.s().set(task_id="outer body")).delay()
 
 
-def revoke_on_another_worker():
+def send_after_revocations():
     assert wait_for(app.control.ping)
     app.control.revoke("revoked elsewhere", destination=["another@host"])
-    assert wait_for(app.control.ping)  # The worker has then read the command.
+    app.control.revoke("revoked link")
+    assert wait_for(app.control.ping)  # The worker has then read the commands.
     cancelled.apply_async(task_id="revoked elsewhere")
+    link = part.si().set(task_id="revoked link")
+    chord([link | part.si(), part.si()], part.s().set(task_id="body after a link")).delay()
 
 
 def note_states():
-    ending = "cancelled", "requeuing", "revoked elsewhere", "inner body"
+    ending = "cancelled", "requeuing", "revoked elsewhere", "inner body", "revoked link"
     assert wait_for(lambda: all(app.AsyncResult(each).ready() for each in ending))
     part.delay().get()  # The worker has one process, so it has finished with all earlier tasks.
-    for each in (*ending, "rejecting", "undecodable", "outer body"):
+    for each in (*ending, "rejecting", "undecodable", "outer body", "body after a link"):
         note(f"state of {each}", app.AsyncResult(each).state)

@@ -200,6 +200,38 @@ def failure_of_a_nested_chord_reaches_the_end():
     assert not pending, pending
 
 
+def revoked_link_fails_the_chord_around_its_chain():
+    later = {
+        "a link": part.si(1),
+        "two links": part.si(1) | part.si(2),
+        "a group": group(part.si(1), part.si(2)),
+        "a chord": new_chord(1, 2),
+    }
+    for name, rest in later.items():
+        result = chord([part.si(0) | rest, part.si(3)], body.s()).delay()
+        first, other = take("part")
+        for _ in range(2):
+            app.backend.mark_as_revoked(first["id"], "expired", request=Context(first))
+        run(other)
+        assert (take_bodies(), result.state) == ([], "FAILURE"), f"before {name}"
+
+
+def link_that_expires_after_it_has_run_spares_its_chord():
+    chord([part.si(0) | part.si(1), part.si(2)], body.s()).delay()
+    first, other = take("part")
+    run(first, other)
+    app.backend.mark_as_revoked(first["id"], "expired", request=Context(first))
+    run(*take("part"))
+    assert take_bodies() == [[1, 2]]
+
+
+def revoked_link_leaves_a_plain_chain_pending():
+    result = (part.si(0) | part.si(1) | new_chord(2, 3)).delay()
+    [first] = take("part")
+    app.backend.mark_as_revoked(first["id"], "expired", request=Context(first))
+    assert (sent, result.state) == ([], "PENDING")
+
+
 def error_callbacks_of_nested_chords_run_once():
     inner = new_chord(0, -1).on_error(errback.s(name="inner"))
     middle = chord([part.si(2), inner], body.s())
@@ -212,6 +244,9 @@ parts_run_twice()
 task_before_the_chord_runs_twice()
 second_run_ends_while_the_first_sends_the_body()
 process_dies_before_it_sends_the_body()
+revoked_link_fails_the_chord_around_its_chain()
+link_that_expires_after_it_has_run_spares_its_chord()
+revoked_link_leaves_a_plain_chain_pending()
 if BACKEND.startswith("db+"):  # There a poll sends the body.
     poll_has_the_tenant_of_the_parts()
 else:

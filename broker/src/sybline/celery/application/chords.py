@@ -37,6 +37,10 @@ def _is_from(backend: Any, module: str) -> bool:
     return any(each.__module__ == module for each in type(backend).__mro__)
 
 
+def _is_guarded(backend: Any) -> bool:
+    return any(_is_from(backend, each) for each in _GUARDED)
+
+
 class ChordCounting(Extension):
     """A mixin for a result backend."""
 
@@ -51,8 +55,7 @@ class ChordCounting(Extension):
 
     def chord_error_from_stack(self, callback: Any, exc: BaseException | None = None) -> Any:
         """Fail a body, and also what waits for it. Celery forgets an outer chord, and before 5.7 the later links."""
-        is_guarded = any(_is_from(self, each) for each in _GUARDED)
-        waiting = list(_list_waiting(callback)) if is_guarded and exc is not None else []
+        waiting = list(_list_waiting(callback)) if _is_guarded(self) and exc is not None else []
         if waiting and callback.get("subtask_type") != "group" and not callback.id:  # Celery 5.3 would raise.
             callback["options"]["task_id"] = waiting[-1].id
         if not _is_from(self, _SQLALCHEMY):  # There Celery itself fails both chords.
@@ -61,6 +64,18 @@ class ChordCounting(Extension):
         for task in waiting:
             is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
             self._inherited.mark_as_failure(task.id, exc, request=task, store_result=is_pending)
+        return outcome
+
+    def mark_as_revoked(self, task_id: str, reason: str = "", request: Any = None, *values: Any, **options: Any) -> Any:
+        """Also revoke the later links that are parts of a chord. Celery would let that chord wait for ever."""
+        links = getattr(request, "chain", None)
+        parts = list(_list_parts(links)) if _is_guarded(self) and isinstance(links, list) else []
+        if parts and self._inherited.get_state(task_id) == states.SUCCESS:
+            return None  # An earlier run has sent the next link. A database would overwrite that run's result.
+        outcome = self._inherited.mark_as_revoked(task_id, reason, request, *values, **options)
+        for part in parts:
+            if self._inherited.get_state(part.id) != states.SUCCESS:
+                self._inherited.mark_as_revoked(part.id, reason, part)
         return outcome
 
     def on_chord_part_return(self, request: Any, state: str, *values: Any, **options: Any) -> Any:
@@ -92,6 +107,15 @@ def _list_waiting(signature: Any) -> Iterator[Any]:
         yield Context(id=options["task_id"], task=signature["task"], chord=options.get("chord"), **place)
     for each in (*(signature["kwargs"]["tasks"] if kind == "chain" else ()), *(options.get("chain") or ())):
         yield from _list_waiting(each)
+
+
+def _list_parts(links: list[Any]) -> Iterator[Any]:
+    """Yield a request for each task among the links of a chain that a chord around this chain waits for."""
+    for link in links:
+        if link.get("subtask_type") == "group":
+            yield from _list_parts(link["kwargs"]["tasks"])
+        else:
+            yield from (each for each in _list_waiting(link) if each.chord and each.group)
 
 
 def count_lost_part(backend: Any, request: Any, result: Any) -> None:
