@@ -37,7 +37,7 @@ class JobMethods(ABC):
         """Let a scan read its queue's own dead-letter queue instead, if that has one."""
         found = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=scan.request.name))).queue
         options = found.effective_options if found.HasField("effective_options") else found.options
-        if options.dead_letter_routing_key == found.name + DRAMATIQ_FAILED:  # No other queue shares that one.
+        if options.dead_letter_routing_key == found.name + DRAMATIQ_FAILED:  # dramatiq gives each queue its own.
             scan.request.name = options.dead_letter_routing_key
             return
         if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:

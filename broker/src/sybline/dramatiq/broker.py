@@ -162,7 +162,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
         try:
             return self._enqueue(message, delay)
-        except BaseException as error:
+        except BaseException as error:  # A time limit interrupts a send too, and is no `Exception`.
             if continues_running_job(message):  # dramatiq would only log the error, and ack the running message.
                 running = running_message.get()
                 running.fail()

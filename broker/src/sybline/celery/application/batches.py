@@ -99,7 +99,7 @@ class OpenBatch:
                     self._count(task := self._pipeline.confirmed.popleft())
                     if task.send_event is not None and task.state == "stored":
                         task.send_event(self.producer)
-        except BaseException as error:
+        except BaseException as error:  # After Ctrl-C too, the connection may be in the middle of a frame.
             self._fail(error)
             raise
 
@@ -130,7 +130,7 @@ class OpenBatch:
         """Wait for all confirms at the end of a block, even if it raises."""
         try:
             yield
-        except BaseException as error:
+        except BaseException as error:  # Whatever ends the block, its earlier tasks need their confirms.
             if self.error is None or self.error not in (error, error.__cause__):
                 self.flush()  # Its error wins: after Celery's `Retry`, a worker would ack a task whose retry is lost.
             raise
@@ -179,7 +179,7 @@ def open_batch(
         try:
             with batch.block():
                 yield batch
-        except BaseException as error:
+        except BaseException as error:  # Any error gets the report, so that the caller knows what was stored.
             vars(error)["batch_report"] = batch.report
             raise
         finally:

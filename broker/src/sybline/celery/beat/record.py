@@ -118,7 +118,7 @@ class Record:
         try:
             send = partial(producer.publish, "", headers=headers, retry=False, **self.route, **TIMEOUTS)
             link.publish(producer.channel, send, needs_route=False)
-        except Exception as error:
+        except Exception as error:  # Only the reason shows a denial, because its class would import gRPC.
             if getattr(error, "reason", "") != names.CLAIM_DENIED:
                 raise
             fields.update(vars(error)["metadata"])

@@ -72,7 +72,7 @@ class OccurrenceTasks:
             result = send(self._mark(name, options))
             # In a batch, `is_duplicate` waits for the confirm.
             self.is_enqueued |= self.ends_claim or not getattr(result, "is_duplicate", False)
-        except Exception as error:
+        except Exception as error:  # Celery's `apply_entry` would only log it, so `capture` raises it again.
             if not isinstance(error, EncodeError | TypeError | ValueError):  # No retry helps an invalid call.
                 self.error = error
             raise
