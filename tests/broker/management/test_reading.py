@@ -1,8 +1,6 @@
 """What the management API shows. `make test-amqp ONLY=management` compares its routes with a real RabbitMQ's."""
 
 import asyncio
-import gc
-import time
 from dataclasses import replace
 from itertools import pairwise
 from urllib.parse import quote
@@ -13,6 +11,7 @@ import sybline
 from sybline import limits
 from sybline.errors import NoLeader
 from sybline.state_machine.commands import AddBinding, Bind, DeclareExchange
+from tests.broker.delivery.call_counts import count_calls
 from tests.broker.management.management_site import Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
@@ -118,25 +117,22 @@ async def test_alarm_health_check_reports_a_disk_alarm_even_without_a_leader(sit
 async def test_listing_the_maximum_number_of_queues_does_not_block_the_loop(site: Site) -> None:
     site.declare(*(f"queue-{number}" for number in range(limits.QUEUES_MAX)))
     await site.get("/whoami")
-    turns: list[float] = []
+    paths = ("/queues", "/queues?sort=messages", "/overview", "/bindings", "/vhosts", "/consumers", "/definitions")
+    turns: list[int] = []
 
     async def note_turns() -> None:
         while True:
-            turns.append(time.thread_time())  # CPU time, so that a busy machine does not count.
+            turns.append(calls.total)
             await asyncio.sleep(0.001)
 
-    gc.collect()
-    gc.disable()  # A full collection would also scan what earlier tests have left.
-    noting = asyncio.create_task(note_turns())
-    try:
-        paths = ("/queues", "/queues?sort=messages", "/overview", "/bindings", "/vhosts", "/consumers", "/definitions")
-        responses = [await site.ask(path) for path in paths]
-        await site.rates.sample()
-        await asyncio.sleep(0.002)
-    finally:
-        noting.cancel()
-        gc.enable()
+    with count_calls() as calls:  # Not CPU time: a virtual machine sometimes adds 100 ms to that of any one step.
+        noting = asyncio.create_task(note_turns())
+        try:
+            responses = [await site.ask(path) for path in paths]
+            await site.rates.sample()
+        finally:
+            noting.cancel()
     assert [len(responses[number].data) for number in (0, 1, 3)] == [limits.QUEUES_MAX] * 3
-    longest_s = max(after - before for before, after in pairwise(turns))
-    print(f"longest pause: {longest_s * 1000:.0f} ms of {(turns[-1] - turns[0]) * 1000:.0f} ms")
-    assert longest_s < 0.1
+    longest = max(after - before for before, after in pairwise([0, *turns, calls.total]))
+    print(f"longest pause: {longest:,} of {calls.total:,} calls")
+    assert longest < 10 * limits.QUEUES_MAX  # Each whole list takes more than 50 calls for a queue.
