@@ -15,6 +15,7 @@ from dramatiq.middleware import AgeLimit, Pipelines, Retries
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 
+from sybline.cli.main import main
 from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
 from sybline.jobs import unknown_jobs
 from sybline.v1 import queues_pb2 as pb
@@ -22,6 +23,7 @@ from sybline.v1.accounts_pb2 import ListSessionsRequest
 from tests.support.admin_cli import ask
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import url_of
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.python_client import connect
 from tests.support.waiting import wait_for
 
@@ -79,6 +81,17 @@ async def test_python_client_finds_failed_jobs_by_the_name_of_their_own_queue() 
         assert await admin.count_jobs("default", job_state="failed") == 2
         assert (await admin.redrive_jobs("default", contains="acme")).changed == 1
         assert (await admin.delete_jobs("default", job_state="failed")).changed == 1
+        assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
+
+
+async def test_command_line_redrives_failed_jobs_by_the_name_of_their_own_queue(monkeypatch) -> None:
+    monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
+    async with serving() as (amqp, broker):
+        await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {}, {}))
+        dramatiq.actor(fail, broker=broker, max_retries=0)
+        await work_until(broker, lambda: queue(amqp, "default.XQ").ready == 1)
+        command = ["queues", "redrive", "default", "--server", amqp.api.address, "--user", ADMIN]
+        assert await asyncio.to_thread(main, command) == 0
         assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
 
 

@@ -2,23 +2,64 @@
 
 import secrets
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, Literal, Unpack
+from typing import Any, Final, Literal, Unpack
 
 from sybline import limits
 from sybline.client.connection import IDEMPOTENCY_KEY, Connection
 from sybline.client.errors import BrokerError, PermissionDeniedError, as_members_too_old_error
 from sybline.client.filters import HistoryFilter, JobFilter, build_filter
 from sybline.client.idempotent_publish import keyed_timeout_s
-from sybline.client.job_search import NotSearchedError, find_job
+from sybline.client.job_operations import JobOperations, name_dead_letter_queue
 from sybline.client.job_values import JobChange, JobCounts, JobHistory, JobInfo, StoredJob, read_stored_job
-from sybline.client.listing import Calling
-from sybline.client.scans import PAGE_SIZE, Counts, Scan
+from sybline.client.scans import PAGE_SIZE, Scan, Take
 from sybline.client.status import log
-from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.v1 import queues_pb2 as pb
+
+_CHANGES: Final = {"RedriveMatching": "redriven", "PurgeMatching": "deleted"}
+
+
+@dataclass(frozen=True)
+class _Operations(JobOperations):
+    """The operations on a client's connection, with a timeout for each call."""
+
+    connection: Connection
+    timeout_s: float
+
+    async def call(self, method: str, request: Any) -> Any:
+        call = partial(self.connection.call, method, request, rejection=as_members_too_old_error)
+        if isinstance(request, pb.RedriveMatchingRequest):
+            return await call(timeout_s=keyed_timeout_s(self.timeout_s), more=((IDEMPOTENCY_KEY, secrets.token_hex()),))
+        return await call(timeout_s=self.timeout_s, is_idempotent=not isinstance(request, pb.PurgeMatchingRequest))
+
+    def is_unsearchable(self, error: Exception) -> bool:
+        is_missing = isinstance(error, BrokerError) and error.reason in ("QUEUE_NOT_FOUND", "MEMBERS_TOO_OLD")
+        return is_missing or isinstance(error, PermissionDeniedError)
+
+    async def run(self, scan: Scan, take: Take | None = None) -> Any:
+        try:
+            return await super().run(scan, take)
+        except BrokerError as error:
+            if scan.done and scan.method in _CHANGES:
+                error.args = (f"{error}; at least {scan.done:,} were {_CHANGES[scan.method]} before that",)
+                error.retryable &= scan.limit is None
+            raise
+
+    async def locate_dead_letters(self, queue: str) -> str:
+        """Return a queue's own dead-letter queue, or else the queue itself."""
+        found = await self.get_queue(queue)
+        if own := name_dead_letter_queue(found):
+            return own
+        options = found.effective_options if found.HasField("effective_options") else found.options
+        if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
+            log.warning("queue %s routes its dead letters elsewhere; name the queue that holds them", found.name)
+        return queue
+
+    async def locate(self, queue: str, wanted: pb.MessageFilter) -> str:
+        """Look for failed jobs where they are. With states, the caller may mean the parked ones of this very queue."""
+        return await self.locate_dead_letters(queue) if wanted.job_state == "failed" and not wanted.states else queue
 
 
 class JobMethods(ABC):
@@ -29,25 +70,8 @@ class JobMethods(ABC):
     @abstractmethod
     def _timeout_s(self, timeout: float | None) -> float: ...
 
-    def _calling(self, timeout: float | None, **options: Any) -> Calling:
-        timeout_s = self._timeout_s(timeout)
-        return partial(self._connection.call, timeout_s=timeout_s, rejection=as_members_too_old_error, **options)
-
-    async def _aim_at_dead_letters(self, scan: Scan, timeout: float | None) -> None:
-        """Let a scan read its queue's own dead-letter queue instead, if that has one."""
-        found = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=scan.request.name))).queue
-        options = found.effective_options if found.HasField("effective_options") else found.options
-        if options.dead_letter_routing_key == found.name + DRAMATIQ_FAILED:  # dramatiq gives each queue its own.
-            scan.request.name = options.dead_letter_routing_key
-            return
-        if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
-            log.warning("queue %s routes its dead letters elsewhere; name the queue that holds them", found.name)
-        scan.request.name = found.dead_letter_queue or scan.request.name
-
-    async def _aim(self, scan: Scan, timeout: float | None) -> None:
-        """Look for failed jobs where they are. With states, the caller may mean the parked ones of this very queue."""
-        if scan.request.filter.job_state == "failed" and not (scan.request.filter.states or scan.request.cursor):
-            await self._aim_at_dead_letters(scan, timeout)
+    def _operations(self, timeout: float | None) -> _Operations:
+        return _Operations(self._connection, self._timeout_s(timeout))
 
     async def jobs(
         self,
@@ -72,9 +96,11 @@ class JobMethods(ABC):
                 yield job
 
     async def _read_jobs(self, scan: Scan, timeout: float | None) -> list[StoredJob]:
-        await self._aim(scan, timeout)
-        page = await scan.step(call := self._calling(timeout))
-        return [job for each in page.messages if (job := await read_stored_job(call, scan.request.name, each))]
+        jobs, request = self._operations(timeout), scan.request
+        if not request.cursor:
+            request.name = await jobs.locate(request.name, request.filter)
+        page = await scan.step(jobs.call)
+        return [job for each in page.messages if (job := await read_stored_job(jobs.call, request.name, each))]
 
     async def count_jobs(self, /, queue: str, *, timeout: float | None = None, **conditions: Unpack[JobFilter]) -> int:
         """Return how many messages of a queue match.
@@ -84,9 +110,8 @@ class JobMethods(ABC):
             timeout: Seconds for each step of the scan.
             **conditions: See `JobFilter`.
         """
-        scan = Scan(pb.CountMessagesRequest(name=queue, filter=build_filter(conditions)))
-        await self._aim(scan, timeout)
-        return int((await scan.collect(self._calling(timeout))).matched)
+        jobs, wanted = self._operations(timeout), build_filter(conditions)
+        return (await jobs.count(await jobs.locate(queue, wanted), wanted)).matched
 
     async def count_jobs_by(
         self, /, queue: str, field: str, *, timeout: float | None = None, **conditions: Unpack[JobFilter]
@@ -99,12 +124,10 @@ class JobMethods(ABC):
             timeout: Seconds for each step of the scan.
             **conditions: See `JobFilter`.
         """
-        scan = Scan(pb.CountMessagesRequest(name=queue, filter=build_filter(conditions), by=[field]))
-        await self._aim(scan, timeout)
-        counts = Counts([field])
-        while not scan.is_over:
-            counts.add(await scan.step(self._calling(timeout)))
-            counts.values[field] = Counter(dict(counts.values[field].most_common(limits.COUNTED_VALUES_MAX)))
+        jobs, wanted = self._operations(timeout), build_filter(conditions)
+        counts = await jobs.count(
+            await jobs.locate(queue, wanted), wanted, [field], values_max=limits.COUNTED_VALUES_MAX
+        )
         return JobCounts(dict(counts.values[field]), counts.matched - counts.values[field].total())
 
     async def redrive_jobs(
@@ -126,14 +149,9 @@ class JobMethods(ABC):
             timeout: Seconds for each step of the scan.
             **conditions: At least one; see `JobFilter`.
         """
-
-        async def move(method: str, request: Any) -> Any:
-            key = IDEMPOTENCY_KEY, secrets.token_hex()
-            return await self._calling(keyed_timeout_s(self._timeout_s(timeout)), more=(key,))(method, request)
-
-        request = pb.RedriveMatchingRequest(name=queue, filter=_require_condition(conditions), target=to)
-        await self._aim_at_dead_letters(scan := Scan(request, _check_limit(limit)), timeout)
-        return await _change(scan, move, "redriven")
+        jobs, wanted, limit = self._operations(timeout), _require_condition(conditions), _check_limit(limit)
+        total = await jobs.redrive(await jobs.locate_dead_letters(queue), wanted, limit, to=to)
+        return JobChange(total.moved, total.kept, total.progress.complete and not total.kept)
 
     async def delete_jobs(
         self,
@@ -157,11 +175,9 @@ class JobMethods(ABC):
         Raises:
             UnavailableError: with `outcome_unknown`, if a response was lost. A retry could exceed the limit.
         """
-        request = pb.PurgeMatchingRequest(
-            name=queue, filter=_require_condition(conditions), leased=unacked, decode=True
-        )
-        await self._aim(scan := Scan(request, _check_limit(limit)), timeout)
-        return await _change(scan, self._calling(timeout, is_idempotent=False), "deleted")
+        jobs, wanted, limit = self._operations(timeout), _require_condition(conditions), _check_limit(limit)
+        total = await jobs.delete(await jobs.locate(queue, wanted), wanted, limit, unacked=unacked, decode=True)
+        return JobChange(total.purged, total.kept, total.progress.complete and not total.kept)
 
     async def job_info(self, queue: str, job_id: str, *, timeout: float | None = None) -> JobInfo:
         """Return the state, the messages and the attempts of one job. Its dead letters are searched too.
@@ -171,18 +187,9 @@ class JobMethods(ABC):
             job_id: The id that its framework has given it.
             timeout: Seconds for each step of the search.
         """
-
-        async def search(method: str, request: Any) -> Any:
-            try:
-                return await call(method, request)
-            except BrokerError as error:
-                if isinstance(error, PermissionDeniedError) or error.reason in ("QUEUE_NOT_FOUND", "MEMBERS_TOO_OLD"):
-                    raise NotSearchedError(error) from error
-                raise
-
-        call = self._calling(timeout)
-        found = await find_job(call, search, queue, build_filter({"job_id": job_id}).job_id)
-        messages = [job for each in found.messages if (job := await read_stored_job(call, *each))]
+        jobs = self._operations(timeout)
+        found = await jobs.find_job(queue, build_filter({"job_id": job_id}).job_id)
+        messages = [job for each in found.messages if (job := await read_stored_job(jobs.call, *each))]
         history = JobHistory.from_proto(found.history)
         older = ["The history was not searched for older attempts."] if history.cursor else []
         return JobInfo(found.state, tuple(messages), history.runs, (*found.notes, *history.gaps, *older))
@@ -213,13 +220,10 @@ class JobMethods(ABC):
         """
         if isinstance(outcomes, str):
             raise TypeError(f"outcomes must be a list, such as [{outcomes!r}]")
-        wanted = build_filter(conditions, HistoryFilter.__annotations__)
-        request = pb.FindJobRunsRequest(
-            name=queue, filter=wanted, outcomes=outcomes, cursor=cursor, page_size=PAGE_SIZE
-        )
-        found = await Scan(request, _check_limit(limit)).collect(self._calling(timeout))
+        jobs, wanted = self._operations(timeout), build_filter(conditions, HistoryFilter.__annotations__)
+        found = await jobs.history(queue, wanted, _check_limit(limit), outcomes=outcomes, cursor=cursor)
         if not found.enabled:
-            info = (await self._calling(timeout)("Queues.GetQueue", pb.GetQueueRequest(name=queue))).queue
+            info = await jobs.get_queue(queue)
             advice = f"its jobs have run in {info.dead_letters_of}" if info.dead_letters_of else "set job_history_ms"
             raise BrokerError(f"queue {queue} has no job history; {advice}", "NO_JOB_HISTORY")
         return JobHistory.from_proto(found)
@@ -241,14 +245,3 @@ def _check_limit(limit: int | None) -> int | None:
     if limit is not None and (type(limit) is not int or limit < 1):
         raise ValueError(f"limit must be a number of jobs above 0, not {limit!r:.50}")
     return limit
-
-
-async def _change(scan: Scan, call: Calling, verb: str) -> JobChange:
-    try:
-        total = await scan.collect(call)
-    except BrokerError as error:
-        if scan.done:
-            error.args = (f"{error}; at least {scan.done:,} were {verb} before that",)
-            error.retryable &= scan.limit is None
-        raise
-    return JobChange(scan.done, total.kept, total.progress.complete and not total.kept)

@@ -6,11 +6,10 @@ from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.commands.filter_flags import parse_time_ms
-from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
-from sybline.cli.commands.scans import run_scan
+from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
-from sybline.client.scans import PAGE_SIZE, Scan
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
@@ -43,13 +42,10 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
     """Show the newest runs that match."""
     texts = {name: getattr(arguments, name) for name in _TEXTS}
     wanted = pb.MessageFilter(since_ms=arguments.since, until_ms=arguments.until, **texts)
-    request = pb.FindJobRunsRequest(
-        name=arguments.name, filter=wanted, outcomes=arguments.outcome, loose=True, page_size=PAGE_SIZE
-    )
-    scan = Scan(request, arguments.count)
-    found = await run_scan(client, arguments, scan, lambda: f"{scan.done:,} found")
+    jobs = Jobs(client, arguments)
+    found = await jobs.history(arguments.name, wanted, arguments.count, outcomes=arguments.outcome, loose=True)
     if not found.enabled:
-        if source := (await get_queue(client, arguments.name)).dead_letters_of:
+        if source := (await jobs.get_queue(arguments.name)).dead_letters_of:
             command = f"sybline queues history {format_queue_arguments(arguments, source)}"
             raise CommandFailed(f"the jobs of {arguments.name} have run in queue {source}; use `{command}`")
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name)} --job-history 7d"

@@ -3,34 +3,19 @@
 import time
 from argparse import Namespace
 from datetime import UTC, datetime
-from typing import Any
-
-import grpc
 
 from sybline.cli.commands.filter_flags import STATE_LABELS
 from sybline.cli.commands.job_history import format_runs
-from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
+from sybline.cli.commands.scans import Jobs
+from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_duration, format_table
-from sybline.client.job_search import NotSearchedError, find_job
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the job's messages, in its queue or as dead letters, and its attempts. The status is 1 without either."""
-
-    async def search(method: str, request: Any) -> Any:
-        client.extend_deadline(arguments.timeout)
-        try:
-            return await client.call_version_gated(method, request)
-        except CallFailed as error:
-            if error.code not in (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND):
-                raise
-            raise NotSearchedError(error) from error
-        except MemberTooOld as error:
-            raise NotSearchedError(error) from error
-
-    found, history, notes = job = await find_job(client.call, search, arguments.name, arguments.job_id)
+    found, history, notes = job = await Jobs(client, arguments).find_job(arguments.name, arguments.job_id)
     if found:
         blocks = [_describe_message(*each) for each in found]
     elif history.runs:

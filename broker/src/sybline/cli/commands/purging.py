@@ -7,7 +7,7 @@ from sybline import limits
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.queue_messages import get_queue
-from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, run_scan
+from sybline.cli.commands.scans import Counted, Jobs, describe_purged, note_others, read_limit, report_progress
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult
 from sybline.cli.signals import run_shielded
@@ -58,7 +58,7 @@ async def preview_purge(client: MemberClient, arguments: Namespace) -> str | Non
         cursor, queue = await _mark_tail(client, arguments.name), await get_queue(client, arguments.name)
         arguments.counted = Counted(_count_deletable(queue.counts, arguments), cursor)
         return _describe_size(queue.counts) + most
-    counts = await count_matches(client, arguments, arguments.name, wanted, ["state"])
+    counts = await Jobs(client, arguments).count(arguments.name, wanted, ["state"])
     unacked = counts.values["state"]["unacked"]
     staying = 0 if arguments.leased else unacked
     arguments.counted = Counted(counts.matched - staying, counts.first_cursor)
@@ -82,70 +82,53 @@ async def _mark_tail(client: MemberClient, name: str) -> str:
 
 async def purge(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete all messages, those with the given ids, or those that match."""
-    wanted, (most, cursor) = _read_purge_filter(arguments), read_limit(arguments)
-    request = pb.PurgeMatchingRequest(
-        name=arguments.name, filter=wanted, all=wanted is None, cursor=cursor, leased=arguments.leased, count=most
-    )
+    wanted, (most, _) = _read_purge_filter(arguments), read_limit(arguments)
     if wanted is not None:
-        return await _purge_matching(client, arguments, request)
+        return await _purge_matching(client, arguments, wanted, most)
     if most is None:
         return await _purge_at_once(client, arguments)
-    return await _purge_oldest(client, arguments, request)
+    return await _purge_oldest(client, arguments, most)
 
 
 async def _purge_in_steps(
-    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+    client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter | None, most: int | None, *, decode: bool
 ) -> pb.PurgeMatchingResponse:
-    """Return the sum of the responses, or raise MemberTooOld if nothing was deleted for that reason."""
-    scan = Scan(request, request.count if request.HasField("count") else None)
-    done: pb.PurgeMatchingResponse = scan.total
-    try:
-        await run_scan(client, arguments, scan, lambda: _describe_purged(client, done.purged))
-    except CallFailed as error:
-        # Release 0.7.0 has no reason of its own for the fields that it lacks.
-        if done.purged or not any(each in str(error) for each in ("does not know field", "has no condition")):
-            raise
-        raise MemberTooOld(str(error)) from error
+    jobs, (_, cursor) = Jobs(client, arguments), read_limit(arguments)
+    done = await jobs.delete(arguments.name, wanted, most, unacked=arguments.leased, decode=decode, cursor=cursor)
     if arguments.leased and done.purged:
         print_diagnostics([JOB_MAY_RUN], kind="note: ")
     return done
 
 
-def _describe_purged(client: MemberClient, messages: int) -> str:
-    """The count of a call whose response was lost is not known."""
-    return f"{'at least ' if client.has_lost_response else ''}{format_count(messages, 'message')} deleted"
-
-
-async def _purge_oldest(client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest) -> CommandResult:
+async def _purge_oldest(client: MemberClient, arguments: Namespace, most: int) -> CommandResult:
     async def count_left() -> int:
         return _count_deletable((await get_queue(client, arguments.name)).counts, arguments)
 
     try:
-        purged = (await _purge_in_steps(client, arguments, request)).purged
+        purged = (await _purge_in_steps(client, arguments, None, most, decode=False)).purged
     except MemberTooOld as error:
-        if (left := await count_left()) > request.count:
-            text = f"the queue has {left:,} messages now, and a member before 0.8.0 cannot stop at {request.count:,}"
+        if (left := await count_left()) > most:
+            text = f"the queue has {left:,} messages now, and a member before 0.8.0 cannot stop at {most:,}"
             raise CommandFailed(f"{text}; --yes without --count deletes all") from error
         return await _purge_at_once(client, arguments)
     note_others(await count_left())
-    return CommandResult(pb.PurgeQueueResponse(purged=purged), _describe_purged(client, purged))
+    return CommandResult(pb.PurgeQueueResponse(purged=purged), describe_purged(client, purged))
 
 
 async def _purge_matching(
-    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+    client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter, most: int | None
 ) -> CommandResult:
-    wanted = request.filter
-    request.decode = is_confirmed = request.HasField("count")
+    is_confirmed = most is not None
     if not is_confirmed and (wanted.states or wanted.session):
-        request.count = _ANY_COUNT  # Release 0.7.0 would delete too many, and so it rejects the call.
+        most = _ANY_COUNT  # Release 0.7.0 would delete too many, and so it rejects the call.
     try:
-        done = await _purge_in_steps(client, arguments, request)
+        done = await _purge_in_steps(client, arguments, wanted, most, decode=is_confirmed)
     except MemberTooOld:
-        if not request.count:
+        if not most:
             raise
-        done = await _purge_by_search(client, arguments, request)
+        done = await _purge_by_search(client, arguments, wanted, most)
     if is_confirmed:
-        left = await count_matches(client, arguments, arguments.name, wanted, ["state"])
+        left = await Jobs(client, arguments).count(arguments.name, wanted, ["state"])
         if not arguments.leased:  # The purge may have stopped before it met them.
             done.kept = left.values["state"]["unacked"]
         note_others(left.matched - done.kept)
@@ -157,33 +140,31 @@ async def _purge_matching(
     why = "a consumer has taken it meanwhile" if arguments.leased and wanted.states else _why_kept(arguments)
     kept = f"\n{format_count(done.kept, 'matching message')} kept: {why}" if done.kept else ""
     shown = {"purged": done.purged, "kept": done.kept}
-    return CommandResult(shown, _describe_purged(client, done.purged) + kept, status=int(bool(kept)))
+    return CommandResult(shown, describe_purged(client, done.purged) + kept, status=int(bool(kept)))
 
 
 async def _purge_by_search(
-    client: MemberClient, arguments: Namespace, request: pb.PurgeMatchingRequest
+    client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter, most: int
 ) -> pb.PurgeMatchingResponse:
     """For a member of release 0.7.0, which has no count: find all ids first, and then delete those."""
     ids, done, size = list[int](), pb.PurgeMatchingResponse(), limits.MOVES_PER_COMMAND_MAX
-    wanted = request.filter
-    leased = request.leased and (not wanted.states or pb.MESSAGE_STATE_LEASED in wanted.states)
+    leased = arguments.leased and (not wanted.states or pb.MESSAGE_STATE_LEASED in wanted.states)
 
     def take(response: pb.FindMessagesResponse) -> bool:
         ids.extend(each.id for each in response.messages if leased or each.state != pb.MESSAGE_STATE_LEASED)
-        del ids[request.count :]
-        return len(ids) == request.count
+        del ids[most:]
+        return len(ids) == most
 
     async def delete(batch: list[int]) -> None:
-        purge = pb.PurgeQueueRequest(name=request.name, ids=batch, leased=leased)
+        purge = pb.PurgeQueueRequest(name=arguments.name, ids=batch, leased=leased)
         response = await client.call_with_retries("Queues.PurgeQueue", purge)
         done.purged += response.purged
         done.kept += len(response.kept_ids)
 
-    search = pb.FindMessagesRequest(
-        name=request.name, filter=wanted, cursor=request.cursor, page_size=size, body_bytes_max=1
-    )
-    await run_scan(client, arguments, Scan(search), lambda: f"{len(ids):,} found", take)
-    with report_progress(arguments, lambda: _describe_purged(client, done.purged), is_change=True) as show:
+    _, cursor = read_limit(arguments)
+    search = pb.FindMessagesRequest(name=arguments.name, filter=wanted, cursor=cursor, page_size=size, body_bytes_max=1)
+    await Jobs(client, arguments).run(Scan(search), take)
+    with report_progress(arguments, lambda: describe_purged(client, done.purged), is_change=True) as show:
         for start in range(0, len(ids), size):
             client.extend_deadline(arguments.timeout)
             await run_shielded(delete(ids[start : start + size]))

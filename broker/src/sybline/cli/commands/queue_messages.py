@@ -12,11 +12,12 @@ from typing import Final
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
-from sybline.cli.commands.scans import Counted, count_matches, note_others, read_limit, report_progress, run_scan
+from sybline.cli.commands.scans import Counted, Jobs, note_others, read_limit, report_progress
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
-from sybline.client.scans import Counts, Scan
+from sybline.client.job_operations import name_dead_letter_queue
+from sybline.client.scans import Counts
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
@@ -69,17 +70,14 @@ async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFi
         raise UsageError(
             "--after does not apply to a filter; continue with the --cursor that the previous page printed"
         )
-    request = pb.FindMessagesRequest(
-        name=arguments.name,
-        filter=wanted,
+    return await Jobs(client, arguments).find(
+        arguments.name,
+        wanted,
+        arguments.count,
         cursor=arguments.cursor,
-        page_size=arguments.count,
         start=arguments.start,
         newest_first=arguments.newest_first,
     )
-    scan = Scan(request, arguments.count)
-    found: pb.FindMessagesResponse = await run_scan(client, arguments, scan, lambda: f"{scan.done:,} found")
-    return found
 
 
 # --- count ---
@@ -117,12 +115,12 @@ async def _count_by(client: MemberClient, arguments: Namespace) -> Counts:
         for field in _ERROR_GROUPS:
             by = [field if each == "error" else each for each in arguments.by]
             try:
-                return await count_matches(client, arguments, arguments.name, wanted, by)
+                return await Jobs(client, arguments).count(arguments.name, wanted, by)
             except CallFailed as error:
                 if "cannot count by" not in str(error) or field in str(error).partition(";")[2]:
                     raise
         print_diagnostics(["this member is before 0.8.0, and cannot group errors by type"], kind="note: ")
-    return await count_matches(client, arguments, arguments.name, wanted, arguments.by)
+    return await Jobs(client, arguments).count(arguments.name, wanted, arguments.by)
 
 
 # --- redrive ---
@@ -135,8 +133,10 @@ def prepare_redrive(arguments: Namespace) -> None:
 
 
 async def _find_dead_letter_queue(client: MemberClient, name: str) -> pb.Queue:
+    """A dramatiq queue that holds dead letters of other queues means itself, as it does for released scripts."""
     queue = await get_queue(client, name)
-    return await get_queue(client, queue.dead_letter_queue) if queue.dead_letter_queue else queue
+    own = queue.dead_letter_queue if queue.counts.dead_letters else name_dead_letter_queue(queue)
+    return await get_queue(client, own) if own else queue
 
 
 async def preview_redrive(client: MemberClient, arguments: Namespace) -> str | None:
@@ -154,7 +154,7 @@ async def _count_redrivable(client: MemberClient, arguments: Namespace, queue: p
     wanted.states[:] = [each for each in _REDRIVABLE if each in (wanted.states or _REDRIVABLE)]
     if not wanted.states:
         return None  # The member says why.
-    counts = await count_matches(client, arguments, queue.name, wanted, ["reason"])
+    counts = await Jobs(client, arguments).count(queue.name, wanted, ["reason"])
     others = counts.values["reason"][""] if queue.routing_keys else 0  # Behind an exchange, it has other messages too.
     return Counted(counts.matched - others, counts.first_cursor)
 
@@ -169,22 +169,19 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not list_conditions(wanted):
         return await _redrive_oldest(client, arguments, queue)
     most, cursor = read_limit(arguments)
-    scan = Scan(pb.RedriveMatchingRequest(name=queue.name, filter=wanted, cursor=cursor, target=arguments.to), most)
-
-    def describe() -> str:
-        return f"{format_count(scan.done, 'message')} moved out of {queue.name}"
-
     try:
-        kept = (await run_scan(client, arguments, scan, describe)).kept
+        done = await Jobs(client, arguments).redrive(queue.name, wanted, most, to=arguments.to, cursor=cursor)
     except MemberTooOld:
-        if list_conditions(wanted) != {"reason"} or scan.done:
+        if list_conditions(wanted) != {"reason"}:
             raise
         print_diagnostics(["this member is before 0.7.0, and may not search all of a long queue"], kind="note: ")
         return await _redrive_oldest(client, arguments, queue, wanted.reason)
     if arguments.counted and most and (left := await _count_redrivable(client, arguments, queue)):
-        note_others(left.messages - kept)
-    why = f"\n{format_count(kept, 'matching message')} kept: the target is full or missing" if kept else ""
-    return CommandResult({"moved": scan.done, "kept": kept}, describe() + why, status=int(kept > 0))
+        note_others(left.messages - done.kept)
+    text = f"{format_count(done.moved, 'message')} moved out of {queue.name}"
+    if done.kept:
+        text += f"\n{format_count(done.kept, 'matching message')} kept: the target is full or missing"
+    return CommandResult({"moved": done.moved, "kept": done.kept}, text, status=int(done.kept > 0))
 
 
 async def _redrive_oldest(

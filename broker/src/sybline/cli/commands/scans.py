@@ -1,20 +1,26 @@
-"""Adds progress, deadlines and Ctrl-C to a scan, for the commands that take a filter."""
+"""Adds progress, deadlines and Ctrl-C to the client's operations on jobs, for the commands that take a filter."""
 
 import contextlib
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+import grpc
+
 from sybline.cli.arguments import print_diagnostics
-from sybline.cli.member_client import MemberClient
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
 from sybline.cli.signals import run_shielded
-from sybline.client.scans import Counts, Scan
+from sybline.client.job_operations import JobOperations
+from sybline.client.scans import Scan, Take
+from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
 _PROGRESS_AFTER_S: Final = 1.0
 _ERASE_LINE: Final = "\r\x1b[K"
+_UNKNOWN: Final = ("does not know field", "has no condition")  # Release 0.7.0 has no reason for fields that it lacks.
 
 
 class Counted(NamedTuple):
@@ -49,43 +55,61 @@ def report_progress(
             arguments.if_stopped = "the remaining messages stay in the queue"
 
 
-async def run_scan(
-    client: MemberClient,
-    arguments: Namespace,
-    scan: Scan,
-    describe: Callable[[], str],
-    take: Callable[[Any], bool | None] | None = None,
-) -> Any:
-    """Run a scan, and return its total. `take` gets the responses instead, and can end it by returning true."""
-    is_change, progress = scan.method.endswith("Matching"), scan.total.progress
+@dataclass(frozen=True)
+class Jobs(JobOperations):
+    """The operations for one command. Each call gets the whole --timeout."""
 
-    async def call(method: str, request: Any) -> Any:
-        client.extend_deadline(arguments.timeout)
-        if scan.method in ("PurgeMatching", "RunMatching") and request.count:  # A retry would change that many more.
-            return await client.call_version_gated(method, request, repeated_for_s=0)
-        return await client.call_version_gated(method, request, at_most_once=is_change)
+    client: MemberClient
+    arguments: Namespace
 
-    async def step() -> bool:
-        return (take or scan.add)(await scan.step(call)) or scan.is_over
+    async def call(self, method: str, request: Any) -> Any:
+        self.client.extend_deadline(self.arguments.timeout)
+        if isinstance(request, pb.PurgeMatchingRequest | pb.RunMatchingRequest) and request.count:
+            return await self.client.call_version_gated(method, request, repeated_for_s=0)  # A retry would change more.
+        return await self.client.call_version_gated(method, request, at_most_once=method.endswith("Matching"))
 
-    def describe_all() -> str:
-        return f"{describe()}, {progress.scanned:,} examined" if progress.first_cursor else ""
+    def is_unsearchable(self, error: Exception) -> bool:
+        codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND
+        return isinstance(error, MemberTooOld) or (isinstance(error, CallFailed) and error.code in codes)
 
-    with report_progress(arguments, describe_all, is_change=is_change) as show:
-        # After Ctrl-C, the total of a change must be exact.
-        while not (scan.is_over or await (run_shielded(step()) if is_change else step())):
+    async def run(self, scan: Scan, take: Take | None = None) -> Any:
+        """A change raises MemberTooOld only before it has changed anything, so its caller may try an older method."""
+        is_change, progress = scan.method.endswith("Matching"), scan.total.progress
+
+        def describe() -> str:
+            return f"{self._describe(scan)}, {progress.scanned:,} examined" if progress.first_cursor else ""
+
+        async def guard(step: Coroutine[Any, Any, bool]) -> bool:
+            is_ended = await (run_shielded(step) if is_change else step)  # After Ctrl-C, the total must be exact.
             show()
-    return scan.total
+            return is_ended
+
+        with report_progress(self.arguments, describe, is_change=is_change) as show:
+            try:
+                return await scan.collect(self.call, take, guard)
+            except MemberTooOld as error:
+                if is_change and scan.done:
+                    raise CommandFailed(str(error)) from error
+                raise
+            except CallFailed as error:
+                if scan.method == "PurgeMatching" and not scan.done and any(each in str(error) for each in _UNKNOWN):
+                    raise MemberTooOld(str(error)) from error
+                raise
+
+    def _describe(self, scan: Scan) -> str:
+        match scan.method:
+            case "PurgeMatching":
+                return describe_purged(self.client, scan.done)
+            case "RedriveMatching":
+                return f"{format_count(scan.done, 'message')} moved out of {scan.request.name}"
+            case "RunMatching":
+                return f"{format_count(scan.done, 'message')} made ready"
+        return f"{scan.done:,} {'counted' if scan.method == 'CountMessages' else 'found'}"
 
 
-async def count_matches(
-    client: MemberClient, arguments: Namespace, name: str, wanted: pb.MessageFilter, by: Sequence[str]
-) -> Counts:
-    """Count all messages that match."""
-    counts = Counts(by)
-    request = pb.CountMessagesRequest(name=name, filter=wanted, by=counts.values)
-    await run_scan(client, arguments, Scan(request), lambda: f"{counts.matched:,} counted", counts.add)
-    return counts
+def describe_purged(client: MemberClient, messages: int) -> str:
+    """Say how many were deleted. The count of a call whose response was lost is not known."""
+    return f"{'at least ' if client.has_lost_response else ''}{format_count(messages, 'message')} deleted"
 
 
 def read_limit(arguments: Namespace) -> tuple[int | None, str]:

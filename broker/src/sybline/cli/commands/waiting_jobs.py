@@ -5,7 +5,7 @@ from argparse import Namespace
 from sybline import limits
 from sybline.cli.arguments import UsageError
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
-from sybline.cli.commands.scans import Counted, count_matches, read_limit, run_scan
+from sybline.cli.commands.scans import Counted, Jobs, read_limit
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
 from sybline.client.scans import Scan
@@ -51,7 +51,7 @@ async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | N
         return f"Messages to run: {', '.join(map(str, arguments.id))}. "
     wanted = read_filter(arguments)
     wanted.states[:] = list(wanted.states) or [pb.MESSAGE_STATE_SCHEDULED, pb.MESSAGE_STATE_DELAYED]
-    counts = await count_matches(client, arguments, arguments.name, wanted, [])
+    counts = await Jobs(client, arguments).count(arguments.name, wanted)
     arguments.counted = Counted(counts.matched, counts.first_cursor)
     most = f"; at most {arguments.count:,} become ready" if arguments.count else ""
     return f"Waiting messages that match: {counts.matched:,}{most}. " if counts.matched else None
@@ -64,10 +64,5 @@ async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.RunMatchingRequest(name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor)
     if arguments.id:
         request = pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)
-    scan = Scan(request, most)
-
-    def describe() -> str:
-        return f"{format_count(scan.done, 'message')} made ready"
-
-    await run_scan(client, arguments, scan, describe)
-    return CommandResult({"released": scan.done}, describe())
+    released = (await Jobs(client, arguments).run(Scan(request, most))).released
+    return CommandResult({"released": released}, f"{format_count(released, 'message')} made ready")
