@@ -7,6 +7,7 @@ import pytest
 
 from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
+from sybline.client.headers import encode_headers
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.job_reader import FrameworkJobReader
 
@@ -23,6 +24,7 @@ def of_dramatiq(kwargs, **options):
 
 MESSAGES = {
     "Celery": (over_amqp(task="mail", eta=ETA), ETA_MS),
+    "over gRPC": ((b"[]", encode_headers({"task": "mail", "eta": ETA}).message.SerializeToString()), ETA_MS),
     "envelope": ((json.dumps({"headers": {"task": "mail", "eta": ETA}, "properties": {}}).encode(), b""), ETA_MS),
     "dramatiq": (of_dramatiq({}, eta=ETA_MS), ETA_MS),
     "dramatiq with a fraction": (of_dramatiq({}, eta=ETA_MS + 0.5), ETA_MS),

@@ -25,7 +25,8 @@ _ETA_KEYS: Final = [b'"%b"' % each.encode() for each in list_fields("eta")]  # I
 _NAME, _ETA, _EXPIRES = (with_length_prefix(each.encode(), 1) for each in (CELERY.name, CELERY.eta, CELERY.expires))
 _TASK: Final = re.compile(rb"%b(?:S\0\0\0|(?<=\x0a%b)\x12)[\x01-\x7f]" % (_NAME, _NAME))
 _TABLE: Final = b"F\0"  # The start of a nested AMQP table, which may have its own `task`.
-_ETA_TEXT, _EXPIRES_TEXT = _ETA + b"S", _EXPIRES + b"S"  # These AMQP headers, unless they are null.
+# These headers unless they are null, by the last byte but one of _TASK: in AMQP's form, and in protobuf.
+_TIMES: Final = {0: (_ETA + b"S", _EXPIRES + b"S"), 0x12: (_ETA + b"\x12", _EXPIRES + b"\x12")}
 _JSON_START: Final = ord("{")
 _WAITED: Final = re.compile(WAITED_HEADER.encode())  # A worker that does not know a job sends it again with this.
 _DIGITS_MAX: Final = 15
@@ -35,13 +36,10 @@ class FrameworkJobReader:
     """The `JobReader` for the frameworks of `jobs/frameworks.py`."""
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
-        if (
-            (found := _TASK.search(headers)) is not None
-            and headers.find(_TABLE, 0, found.start()) < 0
-            and headers.find(_ETA_TEXT) < 0
-            and headers.find(_EXPIRES_TEXT) < 0
-        ):
-            return headers[(at := found.end()) : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
+        if (found := _TASK.search(headers)) is not None and headers.find(_TABLE, 0, found.start()) < 0:
+            eta, expires = _TIMES[headers[(at := found.end()) - 2]]
+            if headers.find(eta) < 0 and headers.find(expires) < 0:
+                return headers[at : at + headers[at - 1]].decode(errors="backslashreplace"), 0, 0
         if not may_have_name(body, headers):
             return "", 0, 0
         content = MessageContent(body, headers, "")
