@@ -99,8 +99,10 @@ class JobContent(ABC):
         """Return the entry of FRAMEWORKS that applies."""
         return self._find_framework()[0]
 
-    def error(self) -> str:
-        """Return the error that the framework has recorded in the message, with its frames, or "" if there is none."""
+    def error(self, nacked: str = "") -> str:
+        """Return the error with its frames: that of the last nack, or else what the framework has recorded, or ""."""
+        if nacked:
+            return nacked
         text = self._read(ERROR_HEADER)
         if not text and (place := self.framework().error) != ERROR_HEADER:
             text = self._read(place)

@@ -95,11 +95,9 @@ class MessageFilter(NamedTuple):
             return False
         if self.job_state and read_job_state(message, content) != self.job_state:
             return False
-        if (self.error or self.error_type or self.cause) and not self.accepts_error(
-            _read_whole_error(message, content)
-        ):
+        if (self.error or self.error_type or self.cause) and not self.accepts_error(content.error(message.error)):
             return False
-        if self.loose and not self.loose.accepts(content, _read_whole_error(message, content)):
+        if self.loose and not self.loose.accepts(content, content.error(message.error)):
             return False
         return self.is_text_stored(message, content) or content.has_decoded_text(self.contains)
 
@@ -131,12 +129,8 @@ class CountedField(NamedTuple):
     needs_content: bool = False
 
 
-def _read_whole_error(message: ScannedMessage, content: MessageContent) -> str:
-    return message.error or content.error()
-
-
 def _read_error(message: ScannedMessage, content: MessageContent) -> str:
-    return split_error(_read_whole_error(message, content))[0]
+    return split_error(content.error(message.error))[0]
 
 
 def _read_error_type(message: ScannedMessage, content: MessageContent) -> str:
@@ -158,7 +152,7 @@ _FIELDS: Final = {
         CountedField("source", lambda each, _: "" if each.dead_letter_info is None else each.dead_letter_info.queue),
         ERROR_TEXT,
         CountedField(ERROR_TYPE, _read_error_type, needs_content=True),
-        CountedField(CAUSE, lambda each, content: name_cause(_read_whole_error(each, content)), needs_content=True),
+        CountedField(CAUSE, lambda each, content: name_cause(content.error(each.error)), needs_content=True),
         CountedField("job_state", read_job_state, needs_content=True),
     )
 }

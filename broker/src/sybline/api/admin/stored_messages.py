@@ -29,7 +29,7 @@ def describe_content(
 ) -> pb.StoredMessage:
     """Return a message with the requested range of its body. The caller adds what the state knows of it."""
     content = MessageContent(body, headers, routing.group)
-    error, frames = split_error((peeked and peeked.error) or content.error())
+    error, frames = split_error(content.error(peeked.error if peeked else ""))
     return pb.StoredMessage(
         body=bytes(body[request.body_offset : request.body_offset + shown_body_bytes(request)]),
         body_offset=request.body_offset,

@@ -13,6 +13,7 @@ from sybline.celery.envelope import has_expiry_grace
 from sybline.celery.transport.notices import log_once
 from sybline.client.publish_options import PublishKeywords
 from sybline.jobs.frameworks import CELERY
+from sybline.jobs.retries import has_copied_headers
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.queue_options.advice import unit_warnings
 from sybline.queue_options.flow_keys import (
@@ -94,7 +95,7 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
 def _read_rule_headers(headers: Mapping[str, Any]) -> Any:
     """Return the option `headers` with a task's own rule of uniqueness and its schedule, which the broker validates."""
     names: tuple[str, ...] = () if headers.get(UNIQUE_KEY_HEADER) is None else UNIQUE_RULE_HEADERS
-    if SCHEDULE_HEADER in headers and not headers.get(CELERY.retries):
+    if SCHEDULE_HEADER in headers and not has_copied_headers(headers.get):
         names += SCHEDULE_HEADERS
     given = {name: str(headers[name]) for name in names if headers.get(name) is not None}
     return given and {"headers": given}
