@@ -24,6 +24,7 @@ PAGES = {  # of the tables that are not in docs/performance.md
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 ONLY_PRINTED = {PYTHON}
+_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, network_disk.CELERY_TABLE)  # These tables need no column for gRPC.
 _LEFT_OUT = ("release", "unsafe")
 
 
@@ -49,7 +50,7 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
     shown |= summary
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
-        has_ours = "ours" in kinds or ("amqp" in kinds and name in (SUMMARY, celery_tasks.MAIN))
+        has_ours = "ours" in kinds or ("amqp" in kinds and name in _OVER_AMQP)
         if has_ours and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
             is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE)
             where = f"{machine} {network_disk.REMARK}" if is_slow else machine

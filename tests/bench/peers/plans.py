@@ -18,6 +18,7 @@ OVER_AMQP = ("sybline-amqp", "rabbitmq")
 MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-100", "rate-1000", "one", "calls-8")
 CELERY_ROWS = tuple(each.name for each in CELERY)
 MAIN_CELERY_ROWS = tuple(each.name for each in CELERY if each.rows[0].table == MAIN)
+FURTHER_CELERY_ROWS = ("celery", "celery-backlog", "celery-100ms", "celery-prefetch-4")
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
@@ -39,8 +40,14 @@ PLANS: dict[str, Plan] = {
     ),
     network_disk.PLAN: (Part(SYNCING, ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one")),),
     "readme": (Part((*OVER_AMQP, "redis"), MAIN_CELERY_ROWS, SERIES),),
-    "celery": (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS, SERIES),),
-    network_disk.CELERY_PLAN: (Part(("sybline", *OVER_AMQP, "redis"), CELERY_ROWS, SERIES),),
+    "celery": (
+        Part((*OVER_AMQP, "redis"), (*MAIN_CELERY_ROWS, *FURTHER_CELERY_ROWS), SERIES),
+        Part(("sybline-amqp",), ("celery-ten-queues",), SERIES),
+        Part(("sybline",), ("celery", "celery-backlog", "celery-client"), SERIES),
+    ),
+    network_disk.CELERY_PLAN: (
+        Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-backlog"), SERIES),
+    ),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in FLOWS]),
