@@ -27,7 +27,7 @@ NOTES: dict[str, dict[str, str]] = {
     EIGHTH: {
         "jobs of three tenants for one document: 1 -> 3": BREAK,
         "runs nine hours late: 0 -> 1": BREAK,
-        "signals for five stored tasks: 5 -> 20": BREAK,
+        "signals for five stored tasks: 5 -> more": BREAK,
         "access to the dead letters of a * queue: allowed -> denied": LEAK,
         "* of retrie*: * -> *": LOST_RETRIES,
         "stalled: 1 -> 0": LOST_RETRIES,

@@ -72,7 +72,8 @@ def overfill_queue():
     marked = []
     signals.after_task_publish.connect(lambda **_: marked.append(1), weak=False)
     note("group for a full queue", outcome(group(plain.s().set(queue="small") for _ in range(20)).delay))
-    note("signals for five stored tasks", len(marked))
+    # A group stops when its first nack arrives, so the number of signals beyond five varies.
+    note("signals for five stored tasks", len(marked) if len(marked) <= 5 else "more")
 
 
 def send_expiring_task():
