@@ -171,6 +171,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
             for name in ("connection", "requests", "session", "stream")
         ),
         "broker/src/sybline/client/handlers.py",
+        "broker/src/sybline/client/job_operations.py",  # It notes a place that it may not search, and raises the rest.
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
         "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
         "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.

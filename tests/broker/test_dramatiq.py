@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -15,7 +16,6 @@ from dramatiq.middleware import AgeLimit, Pipelines, Retries
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 
-from sybline.cli.main import main
 from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
 from sybline.jobs import unknown_jobs
 from sybline.v1 import queues_pb2 as pb
@@ -23,7 +23,7 @@ from sybline.v1.accounts_pb2 import ListSessionsRequest
 from tests.support.admin_cli import ask
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import url_of
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.python_client import connect
 from tests.support.waiting import wait_for
 
@@ -90,8 +90,8 @@ async def test_command_line_redrives_failed_jobs_by_the_name_of_their_own_queue(
         await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {}, {}))
         dramatiq.actor(fail, broker=broker, max_retries=0)
         await work_until(broker, lambda: queue(amqp, "default.XQ").ready == 1)
-        command = ["queues", "redrive", "default", "--server", amqp.api.address, "--user", ADMIN]
-        assert await asyncio.to_thread(main, command) == 0
+        command = [SYBLINE, "queues", "redrive", "default", "--server", amqp.api.address, "--user", ADMIN]
+        await asyncio.to_thread(subprocess.run, command, check=True, timeout=60)
         assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
 
 
