@@ -124,7 +124,7 @@ class JobOperations(ABC):
         why_missing = f"Queue {name} has no job history, so finished runs are not known."
         try:
             history = await self.history(name, wanted, _RUNS_MAX, outcomes=())
-        except Exception as error:
+        except Exception as error:  # The clients and the command line have no error class in common.
             if not self.is_unsearchable(error):
                 raise
             why_missing = f"The history was not searched: {error}"
@@ -134,7 +134,7 @@ class JobOperations(ABC):
             for place in list(scans):
                 try:
                     page = await (scan := scans.pop(place)).step(self.call)
-                except Exception as error:
+                except Exception as error:  # As above, only the subclass knows its errors.
                     if not self.is_unsearchable(error):
                         raise
                     job.notes.append(f"Queue {place} was not searched: {error}")
