@@ -12,7 +12,7 @@ from typing import Final
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
-from sybline.cli.commands.scans import Counted, Jobs, note_others, read_limit, report_progress
+from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_others, read_limit, report_progress
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
@@ -178,7 +178,7 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
         return await _redrive_oldest(client, arguments, queue, wanted.reason)
     if arguments.counted and most and (left := await _count_redrivable(client, arguments, queue)):
         note_others(left.messages - done.kept)
-    text = f"{format_count(done.moved, 'message')} moved out of {queue.name}"
+    text = describe_moved(done.moved, queue.name)
     if done.kept:
         text += f"\n{format_count(done.kept, 'matching message')} kept: the target is full or missing"
     return CommandResult({"moved": done.moved, "kept": done.kept}, text, status=int(done.kept > 0))
@@ -207,4 +207,4 @@ async def _redrive_oldest(
         while await run_shielded(move_batch()):  # After Ctrl-C, the total must be exact.
             client.extend_deadline(arguments.timeout)
             show()
-    return CommandResult(done, f"{format_count(done.moved, 'message')} moved out of {queue.name}")
+    return CommandResult(done, describe_moved(done.moved, queue.name))

@@ -101,10 +101,15 @@ class Jobs(JobOperations):
             case "PurgeMatching":
                 return describe_purged(self.client, scan.done)
             case "RedriveMatching":
-                return f"{format_count(scan.done, 'message')} moved out of {scan.request.name}"
+                return describe_moved(scan.done, scan.request.name)
             case "RunMatching":
                 return f"{format_count(scan.done, 'message')} made ready"
         return f"{scan.done:,} {'counted' if scan.method == 'CountMessages' else 'found'}"
+
+
+def describe_moved(messages: int, queue: str) -> str:
+    """Say how many were redriven."""
+    return f"{format_count(messages, 'message')} moved out of {queue}"
 
 
 def describe_purged(client: MemberClient, messages: int) -> str:
