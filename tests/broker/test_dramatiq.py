@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
@@ -84,14 +85,17 @@ async def test_python_client_finds_failed_jobs_by_the_name_of_their_own_queue() 
         assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
 
 
-async def test_command_line_redrives_failed_jobs_by_the_name_of_their_own_queue(monkeypatch) -> None:
+async def test_command_line_redrives_only_the_queue_that_it_is_given(monkeypatch) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     async with serving() as (amqp, broker):
         await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {}, {}))
         dramatiq.actor(fail, broker=broker, max_retries=0)
         await work_until(broker, lambda: queue(amqp, "default.XQ").ready == 1)
-        command = [SYBLINE, "queues", "redrive", "default", "--server", amqp.api.address, "--user", ADMIN]
-        await asyncio.to_thread(subprocess.run, command, check=True, timeout=60)
+        command = [SYBLINE, "queues", "redrive", "--server", amqp.api.address, "--user", ADMIN]
+        run = partial(asyncio.to_thread, subprocess.run, check=True, timeout=60, capture_output=True, text=True)
+        assert "sends its dead letters to the routing key default.XQ" in (await run([*command, "default"])).stderr
+        assert await peek(amqp) == []
+        await run([*command, "default.XQ"])
         assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
 
 

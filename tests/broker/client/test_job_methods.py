@@ -60,6 +60,21 @@ async def test_failed_jobs_are_found_by_the_name_of_their_own_queue(failed):
         await failed.job_history("shop-dlq")
 
 
+async def test_routing_key_of_a_dead_letter_exchange_is_not_taken_for_the_name_of_a_queue(caplog):
+    async with serving_amqp() as amqp, connect(amqp.api) as broker:
+        channel = await amqp.channel()
+        routed = {"x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": "mail.XQ"}
+        await channel.call("queue.declare", queue="mail", durable=True, arguments=routed)
+        await broker.create_queue("mail.XQ", dead_letters=False)
+        await broker.create_queue("other", dead_letter_routing_key="mail.XQ")
+        await broker.publish("other", b"job")
+        async with broker.consume("other") as worker:
+            await (await worker.receive()).reject()
+        assert await broker.count_jobs("mail.XQ", job_state="failed") == 1
+        assert (await broker.delete_jobs("mail", job_state="failed")).changed == 0
+    assert "queue mail routes its dead letters elsewhere" in caplog.text
+
+
 async def test_tenant_may_be_a_number(broker):
     for group in "01":
         await broker.publish("q", b"job", group=group)

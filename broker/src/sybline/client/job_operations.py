@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple
 
 from sybline.client.listing import list_all
 from sybline.client.scans import PAGE_SIZE, Counts, Scan, Take
-from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.v1 import queues_pb2 as pb
 
 _RUNS_MAX: Final = 100
@@ -28,13 +27,6 @@ class FoundJob(NamedTuple):
         if self.messages:
             return self.messages[0][1].job_state or "unknown"
         return next((each.outcome for each in self.history.runs[:1] if each.outcome in ("done", "failed")), "unknown")
-
-
-def name_dead_letter_queue(queue: pb.Queue) -> str:
-    """Return the name of a queue's own dead-letter queue, or "" if it has none."""
-    options = queue.effective_options if queue.HasField("effective_options") else queue.options
-    is_dramatiq = options.dead_letter_routing_key == queue.name + DRAMATIQ_FAILED
-    return options.dead_letter_routing_key if is_dramatiq else queue.dead_letter_queue
 
 
 class JobOperations(ABC):

@@ -16,7 +16,6 @@ from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_other
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
-from sybline.client.job_operations import name_dead_letter_queue
 from sybline.client.scans import Counts
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
@@ -133,10 +132,8 @@ def prepare_redrive(arguments: Namespace) -> None:
 
 
 async def _find_dead_letter_queue(client: MemberClient, name: str) -> pb.Queue:
-    """A dramatiq queue that holds dead letters of other queues means itself, as it does for released scripts."""
     queue = await get_queue(client, name)
-    own = queue.dead_letter_queue if queue.counts.dead_letters else name_dead_letter_queue(queue)
-    return await get_queue(client, own) if own else queue
+    return await get_queue(client, queue.dead_letter_queue) if queue.dead_letter_queue else queue
 
 
 async def preview_redrive(client: MemberClient, arguments: Namespace) -> str | None:

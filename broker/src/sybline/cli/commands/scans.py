@@ -103,13 +103,18 @@ class Jobs(JobOperations):
             case "RedriveMatching":
                 return describe_moved(scan.done, scan.request.name)
             case "RunMatching":
-                return f"{format_count(scan.done, 'message')} made ready"
+                return describe_released(scan.done)
         return f"{scan.done:,} {'counted' if scan.method == 'CountMessages' else 'found'}"
 
 
 def describe_moved(messages: int, queue: str) -> str:
     """Say how many were redriven."""
     return f"{format_count(messages, 'message')} moved out of {queue}"
+
+
+def describe_released(messages: int) -> str:
+    """Say how many delays were ended."""
+    return f"{format_count(messages, 'message')} made ready"
 
 
 def describe_purged(client: MemberClient, messages: int) -> str:

@@ -5,7 +5,7 @@ from argparse import Namespace
 from sybline import limits
 from sybline.cli.arguments import UsageError
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
-from sybline.cli.commands.scans import Counted, Jobs, read_limit
+from sybline.cli.commands.scans import Counted, Jobs, describe_released, read_limit
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
 from sybline.client.scans import Scan
@@ -65,4 +65,4 @@ async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.id:
         request = pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)
     released = (await Jobs(client, arguments).run(Scan(request, most))).released
-    return CommandResult({"released": released}, f"{format_count(released, 'message')} made ready")
+    return CommandResult({"released": released}, describe_released(released))
