@@ -327,6 +327,8 @@ BENCH.job-history = tests.bench.job_history
 BENCH.task-cost = tests.bench.task_cost
 ## the memory of a Celery sender during a batch of a million tasks
 BENCH.batch-memory = tests.bench.batch_memory
+## the memory of a program that lists, counts and deletes a million jobs
+BENCH.listing-memory = tests.bench.listing_memory
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n
