@@ -20,6 +20,9 @@ def define(definition: str, name: str) -> None:
     # `kubectl wait` fails at once while a new definition has no conditions yet, so it is retried.
     wait = ["kubectl", "wait", "--for=condition=Established", f"crd/{name}", "--timeout=10s"]
     wait_for(f"{name} is established", lambda: bool(run(wait)), deadline_s=60)
+    # The first list starts the API server's cache of the kind, and gets the status 429 until that is filled.
+    listing = ["kubectl", "get", name, "--all-namespaces", "-o", "json"]
+    wait_for(f"{name} can be listed", lambda: bool(run(listing)), deadline_s=60)
 
 
 def is_defined(name: str) -> bool:
