@@ -200,7 +200,7 @@ PRODUCT_SUM = $(shell git ls-files -co --exclude-standard broker operator charts
 .PHONY: test-long e2e-api
 test-long:  ## the long forms, of which CI runs a share; it resumes where it stopped; ONLY=parts, such as "unit integration"
 	$(if $(filter-out $(LONG_PARTS),$(ONLY)),$(error the parts are $(LONG_PARTS); not $(ONLY)))
-	TESTS_LONG_PASSED=$(CURDIR)/build/long/$(PRODUCT_SUM).txt $(MAKE) --no-print-directory -k ONLY= $(or $(ONLY),$(LONG_PARTS))
+	TESTS_LONG_PASSED=$(CURDIR)/build/long/$(PRODUCT_SUM).txt $(MAKE) --no-print-directory -k ONLY= FORM=long $(or $(ONLY),$(LONG_PARTS))
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py

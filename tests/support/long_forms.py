@@ -11,11 +11,11 @@ _IN_SHARE = ("long form", True)  # A property of a test's reports.
 
 
 def find_long_forms(items: list[pytest.Item]) -> set[pytest.Item]:
-    """Return the listed tests, and each slow test's repeats with further seeds."""
+    """Return the listed and the marked tests, and each slow test's repeats with further seeds."""
     found, seeded = set(), set()
     for item in items:
         others = dict(item.callspec.params) if hasattr(item, "callspec") else {}
-        if item.nodeid in LONG_FORMS:
+        if item.nodeid in LONG_FORMS or item.get_closest_marker("long_form"):
             found.add(item)
         elif others.pop("seed", None) is not None and item.get_closest_marker("slow") and "regression" not in item.name:
             if (case := (item.path, item.originalname, repr(others))) in seeded:
