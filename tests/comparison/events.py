@@ -11,6 +11,7 @@ from tests.support import releases
 from tests.support.admin_cli import ask
 
 HEARTBEAT_S = 3  # In the events of WITH_SHORT_HEARTBEATS, so that seconds stand for minutes.
+SILENCE_S = 15  # A worker leaves a member that it has not heard for this long.
 COMMON = ("calls", "canvas", "retries")  # Workloads that end alike, whichever process is converted.
 FEATURES = ("failing", "tenants")
 REPEATED = ("duplicate", "debounced")  # They are sent twice, before a worker runs.
@@ -120,13 +121,13 @@ async def outage(fleet: Fleet) -> None:
 
 
 async def shutdown(fleet: Fleet) -> None:
-    """A worker gets SIGTERM during a task that outlasts the heartbeat timeout, and its successor starts."""
+    """A worker gets SIGTERM during a task that outlasts its timeouts for the broker, and its successor starts."""
     sender = await fleet.send()
     await fleet.start_workers()
     await sender.run(f"collect(); send({fleet.long_task!r})")
     await fleet.side.wait_for_notes(f"runs of {fleet.long_task}")
     fleet.workers[0].terminate()
-    await asyncio.gather(fleet.start_workers(), asyncio.sleep(4 * HEARTBEAT_S))
+    await asyncio.gather(fleet.start_workers(), asyncio.sleep(SILENCE_S + HEARTBEAT_S))
     fleet.release_long_task()
     await fleet.workers[0].stop()
     await sender.run("send('retries'); collect()")

@@ -57,6 +57,7 @@ SHORT = [
 WITH_RELEASE = [each for each in SHORT if each.event in (backlog, faults, restart)]  # The long form has all.
 RARE = [
     Case(mixed_releases, "autoscale", "5.6", "once"),
+    Case(shutdown, "fork", "5.6"),
     Case(events.outage, "fork", NEWEST),
     Case(mixed_releases, "fork", NEWEST, member=releases.LATEST),
 ]

@@ -4,6 +4,7 @@ import math
 import socket
 import threading
 import time
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -113,6 +114,22 @@ async def test_send_timeout_ends_the_wait_for_an_alarm(kind: str) -> None:
         scene.amqp.api.log.short = None
 
     await run_sender(program, kind.replace("group", "amqp"), send_timeout=0.8)
+
+
+@slow
+@short_limits
+async def test_worker_that_fires_timers_without_reading_keeps_its_connection() -> None:
+    """So does Celery's prefork pool in a warm shutdown. A dropped connection would repeat the running tasks."""
+
+    def program(scene: Scene) -> None:
+        with closing(Hub()) as hub, scene.app.connection_for_read() as connection:
+            connection.ensure_connection().register_with_event_loop(hub)
+            ends_s = time.monotonic() + 2.5 * SILENCE_S
+            while time.monotonic() < ends_s:
+                time.sleep(hub.fire_timers(min_delay=0.01, propagate=connection.connection_errors))
+            assert connection.connected
+
+    await run_sender(program)
 
 
 @slow

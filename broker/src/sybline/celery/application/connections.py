@@ -2,6 +2,7 @@
 
 import math
 import os
+import selectors
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
@@ -212,11 +213,18 @@ class WatchedConnection(Extension):
         def tick() -> None:
             if self.connected and self.sock.fileno() in loop.readers:
                 self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
-                self._check(self.watch.check, job_failover.WORKER_TICK_S, None)
+                # During a warm shutdown, Celery 5.6 and later fire the timers, but no longer read the member's answers.
+                if not self._has_unread_bytes():
+                    self._check(self.watch.check, job_failover.WORKER_TICK_S, None)
 
         if self._loop_timer is not None:
             self._loop_timer.cancel()
         self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
+
+    def _has_unread_bytes(self) -> bool:
+        with selectors.DefaultSelector() as selector:
+            selector.register(self.sock, selectors.EVENT_READ)
+            return bool(selector.select(0))
 
     def drop_after_write(self) -> None:
         """Drop the connection, which may be in the middle of a frame, after reading whether there is an alarm."""
