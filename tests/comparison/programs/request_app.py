@@ -18,7 +18,8 @@ app.conf.update(timezone="Europe/Berlin", task_send_sent_event=True, broker_conn
 EVENTS = Queue("monitor", Exchange("celeryev", "topic"), "task.#")
 NOON = datetime(2020, 1, 15, 12)  # noqa: DTZ001 - Celery takes it for UTC
 VARYING = re.compile(r"[0-9a-f-]{36}|gen\d+@|(?!2020)\d{4}-\d\d-\d\dT[\d:.]+")  # A time keeps its zone.
-MEASURED = ("timestamp", "clock", "pid", "runtime", "traceback")
+# The tags depend on when the countdown ends.
+MEASURED = ("timestamp", "clock", "pid", "runtime", "traceback", "delivery_tag")
 ENDS = ("task-succeeded", "task-failed")
 
 
