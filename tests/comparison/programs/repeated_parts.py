@@ -1,6 +1,7 @@
 """Runs the tasks of chords in chosen orders, some of them twice, and asserts that each body is sent once.
 
-This process is sender and worker, over `memory://`. Its arguments are the result backend and the port of PostgreSQL.
+This process is sender and worker, over `memory://`. Its arguments are the result backend and the port of PostgreSQL,
+or a file for SQLite. Under gevent, it runs only the cases in which two tasks overlap.
 """
 
 import multiprocessing
@@ -26,10 +27,10 @@ if BACKEND == "django-db":
     from django.db import connections
 
     database = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": PORT}
-    settings.configure(
-        DATABASES={"default": database | {"NAME": "postgres", "USER": "postgres"}},
-        INSTALLED_APPS=["django_celery_results"],
-    )
+    database |= {"NAME": "postgres", "USER": "postgres"}
+    if not PORT.isdigit():
+        database = {"ENGINE": "django.db.backends.sqlite3", "NAME": PORT}
+    settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["django_celery_results"])
     django.setup()
     call_command("migrate", verbosity=0)
     os.register_at_fork(before=connections.close_all)
@@ -143,6 +144,15 @@ def second_run_ends_while_the_first_sends_the_body():
     assert take_bodies() == [[0, 1]]
 
 
+def other_task_ends_while_the_body_is_sent():
+    result = part.delay(9)
+    other = threading.Thread(target=run, args=take("part"))
+    last = run_all_but_the_last()
+    before_body.append(lambda: (other.start(), other.join()))
+    run(last)
+    assert (take_bodies(), result.state) == ([[0, 1]], "SUCCESS")
+
+
 def kill_before_the_body():
     last = run_all_but_the_last()
     before_body.append(lambda: os._exit(9))
@@ -240,9 +250,12 @@ def error_callbacks_of_nested_chords_run_once():
     assert errbacks == ["inner", "outer"], errbacks
 
 
+second_run_ends_while_the_first_sends_the_body()
+other_task_ends_while_the_body_is_sent()
+if "gevent.monkey" in sys.modules:
+    sys.exit()
 parts_run_twice()
 task_before_the_chord_runs_twice()
-second_run_ends_while_the_first_sends_the_body()
 process_dies_before_it_sends_the_body()
 revoked_link_fails_the_chord_around_its_chain()
 link_that_expires_after_it_has_run_spares_its_chord()
