@@ -14,6 +14,7 @@ from contextlib import suppress
 from celery import Celery, chain, chord, group, signals
 from celery.app.task import Context
 from celery.app.trace import build_tracer
+from celery.canvas import _chain
 from kombu.exceptions import EncodeError
 
 import sybline.celery
@@ -153,6 +154,37 @@ def other_task_ends_while_the_body_is_sent():
     assert (take_bodies(), result.state) == ([[0, 1]], "SUCCESS")
 
 
+def result_is_forgotten_while_the_body_is_sent():
+    last = run_all_but_the_last()
+    other = threading.Thread(target=app.AsyncResult(last["id"]).forget)
+    before_body.append(lambda: (other.start(), other.join(0.5)))
+    run(last)
+    other.join()
+    assert take_bodies() == [[0, 1]]
+
+
+def part_of_the_next_chord_ends_while_that_is_sent():
+    bodies = {
+        "a chord": lambda: new_chord(2, 3),
+        "a chain": lambda: _chain(group(part.si(2), part.si(3)), body.s()),  # `chain` would return a chord.
+        "a group": lambda: group(part.si(4), new_chord(2, 3)),
+    }
+
+    def run_early(body, **_):
+        if list(body[0]) == [3]:
+            other = threading.Thread(target=run, args=[sent.pop(-2)])
+            other.start()
+            other.join()
+
+    signals.before_task_publish.connect(run_early)
+    for name, new_body in bodies.items():
+        chord([part.si(0), part.si(1)], new_body()).delay()
+        run(*take("part"), *take("celery.chord_unlock"))
+        run(*take("part"))
+        assert take_bodies() == [[2, 3]], f"in {name}"
+    signals.before_task_publish.disconnect(run_early)
+
+
 def kill_before_the_body():
     last = run_all_but_the_last()
     before_body.append(lambda: os._exit(9))
@@ -252,6 +284,8 @@ def error_callbacks_of_nested_chords_run_once():
 
 second_run_ends_while_the_first_sends_the_body()
 other_task_ends_while_the_body_is_sent()
+result_is_forgotten_while_the_body_is_sent()
+part_of_the_next_chord_ends_while_that_is_sent()
 if "gevent.monkey" in sys.modules:
     sys.exit()
 parts_run_twice()

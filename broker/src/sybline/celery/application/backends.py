@@ -2,17 +2,13 @@
 
 from typing import Any
 
-from sybline.celery.application.chords import ChordCounting, excluding_greenlets, name_locked_chord
+from sybline.celery.application.chords import ChordCounting
 from sybline.celery.application.result_keys import KeyFreeing, has_key
 from sybline.celery.mixins import extend
 
 
 class JobBackend(KeyFreeing, ChordCounting):
     """What a worker needs of a result backend."""
-
-    def store_result(self, *values: Any, **options: Any) -> Any:
-        with excluding_greenlets(name_locked_chord(self, options.get("request"))):
-            return super().store_result(*values, **options)
 
 
 def on_task_prerun(task: Any, **_: Any) -> None:

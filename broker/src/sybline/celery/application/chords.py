@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
+from itertools import islice
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
@@ -31,7 +32,7 @@ _WAIT_MAX_S: Final = 900.0
 _POLL_S: Final = 0.2
 _IDS_PER_QUERY: Final = 500  # SQLite and Oracle limit them.
 _held_polls: ContextVar[list[Callable[[], object]] | None] = ContextVar("held_polls", default=None)
-_chord_locks: WeakValueDictionary[str, Any] = WeakValueDictionary()
+_body_locks: WeakValueDictionary[str, Any] = WeakValueDictionary()
 log = logging.getLogger(__name__)
 
 
@@ -86,7 +87,7 @@ class ChordCounting(Extension):
         if request.id and request.group and _is_from(self, _REDIS):
             return _RedisPart(self, request).count_once(count, may_wait=state == states.SUCCESS)
         if request.id and request.group and _is_from(self, _DJANGO):
-            return _count_in_django(self, request.group, count)
+            return _count_in_django(self, request, count)
         return count()
 
 
@@ -209,48 +210,35 @@ def _wait_for(condition: Callable[[], object], timeout_s: float) -> bool:
     return True
 
 
-def name_locked_chord(backend: Any, request: Any) -> str | None:
-    """Return the chord whose transaction can lock the row of a task's result."""
-    return getattr(request, "group", None) if _is_from(backend, _DJANGO) else None
-
-
-@contextmanager
-def excluding_greenlets(key: str | None) -> Iterator[None]:
-    """Let one greenlet at a time use the rows of a chord.
-
-    Most database drivers stop all greenlets while they wait for a row lock, including the one that holds it.
-    """
-    if not (key and patching_library()):
-        yield
-        return
-    lock = _chord_locks.setdefault(key, threading.RLock())
-    if not lock.acquire(timeout=_WAIT_MAX_S):
-        raise TimeoutError(f"another task has been sending the body of a chord for {_WAIT_MAX_S:g} s ({key})")
-    try:
-        yield
-    finally:
-        lock.release()
-
-
-def _count_in_django(backend: Any, group_id: str, count: Callable[[], Any]) -> Any:
+def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> Any:
     """Keep the counter at 1 until all parts have results. Repeated parts then only bring it there sooner."""
-    from django.db import connections, router, transaction
+    from django.db import router, transaction
     from django_celery_results.models import ChordCounter
 
-    database = router.db_for_write(ChordCounter)
-    # SQLite locks the whole database, so any greenlet that wrote during the send would stop the process.
-    may_send_in_transaction = not (patching_library() and connections[database].vendor == "sqlite")
-    # The body is sent before the commit. If this process dies first, the part's next run still finds the counter.
-    with excluding_greenlets(group_id), transaction.atomic(using=database):
-        counter = ChordCounter.objects.select_for_update().defer("sub_tasks").filter(group_id=group_id).first()
+    with transaction.atomic(using=router.db_for_write(ChordCounter)):
+        counter = ChordCounter.objects.select_for_update().defer("sub_tasks").filter(group_id=request.group).first()
         if counter is None or counter.count > 1:
             return count()
         with transaction.atomic(using=router.db_for_write(backend.TaskModel)):
             found = set(_lock_states(backend, sorted(set(_list_ids(counter.group_result(app=backend.app))))))
-            if found <= {states.SUCCESS} and may_send_in_transaction:
-                return count()
+            if found <= {states.SUCCESS} and _may_send_before_commit(request.chord):
+                return count()  # If this process dies first, the part's next run still finds the counter.
     # The error callbacks are the application's code, which must not run in our transaction.
     return count() if found <= states.READY_STATES else None
+
+
+def _may_send_before_commit(body: Any) -> bool:
+    """A greenlet that waits for a row lock stops the sender too, and a new chord's parts must see its counter."""
+    return not patching_library() and not _starts_chord(body or {})
+
+
+def _starts_chord(signature: Any) -> bool:
+    kind: str | None = signature.get("subtask_type")
+    if kind == "chain":  # Celery turns a group with a successor into a chord.
+        return any(each.get("subtask_type") for each in islice(signature["kwargs"]["tasks"], 1))
+    if kind == "group":
+        return any(map(_starts_chord, signature["kwargs"]["tasks"]))
+    return kind == "chord"
 
 
 def _list_ids(group: Any) -> Iterator[str]:
@@ -305,11 +293,26 @@ class _Polling(Extension):
         return self._inherited.run(group_id, callback, *values, **options)
 
 
+@contextmanager
+def _excluding_greenlets(key: str) -> Iterator[None]:
+    """Most database drivers stop all greenlets while they wait for a row lock, including the one that holds it."""
+    if not patching_library():
+        yield
+        return
+    lock = _body_locks.setdefault(key, threading.RLock())
+    if not lock.acquire(timeout=_WAIT_MAX_S):
+        raise TimeoutError(f"another task has been sending the body of a chord for {_WAIT_MAX_S:g} s ({key})")
+    try:
+        yield
+    finally:
+        lock.release()
+
+
 def _send_once(backend: Any, key: str, send: Callable[..., object], *values: Any) -> None:
     """Send a body in a transaction that adds a row to the table of groups. Celery's cleanup deletes that row."""
     from sqlalchemy.exc import IntegrityError, SQLAlchemyError
 
-    with excluding_greenlets(key), backend.ResultSession() as session:
+    with _excluding_greenlets(key), backend.ResultSession() as session:
         if session.query(backend.taskset_cls).filter_by(taskset_id=key).count():
             return
         session.add(backend.taskset_cls(key, None))
