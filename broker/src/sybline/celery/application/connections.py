@@ -222,7 +222,7 @@ class WatchedConnection(Extension):
         self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
 
     def _has_unread_bytes(self) -> bool:
-        with selectors.DefaultSelector() as selector:
+        with selectors.PollSelector() as selector:  # The default one needs a descriptor, and there may be none left.
             selector.register(self.sock, selectors.EVENT_READ)
             return bool(selector.select(0))
 
