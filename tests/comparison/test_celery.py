@@ -126,6 +126,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
         fleet.faults = ("failing", "unknown", "unroutable", *(() if "--pool" in flags else ("killed", "overdue")))
+        fleet.start_hook = "Request.on_accepted"
         fleet.left_behind = (*events.COMMON, "postponed")
         fleet.long_task = (
             "blocking" if case.pool == "solo" or (case.pool == "gevent" and case.version < "5.5") else "long"
