@@ -14,7 +14,7 @@ from contextlib import suppress
 from celery import Celery, chain, chord, group, signals
 from celery.app.task import Context
 from celery.app.trace import build_tracer
-from celery.canvas import _chain
+from celery.canvas import Signature, _chain
 from kombu.exceptions import EncodeError
 
 import sybline.celery
@@ -163,11 +163,19 @@ def result_is_forgotten_while_the_body_is_sent():
     assert take_bodies() == [[0, 1]]
 
 
+@Signature.register_type()
+class OwnChord(chord):
+    def __init__(self, *values, **options):
+        super().__init__(*values, **options)
+        self.subtask_type = "OwnChord"
+
+
 def part_of_the_next_chord_ends_while_that_is_sent():
     bodies = {
         "a chord": lambda: new_chord(2, 3),
         "a chain": lambda: _chain(group(part.si(2), part.si(3)), body.s()),  # `chain` would return a chord.
         "a group": lambda: group(part.si(4), new_chord(2, 3)),
+        "a subclass": lambda: OwnChord([part.si(2), part.si(3)], body.s()),
     }
 
     def run_early(body, **_):

@@ -229,16 +229,16 @@ def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> An
 
 def _may_send_before_commit(body: Any) -> bool:
     """A greenlet that waits for a row lock stops the sender too, and a new chord's parts must see its counter."""
-    return not patching_library() and not _starts_chord(body or {})
+    return not patching_library() and not _may_start_chord(body or {})
 
 
-def _starts_chord(signature: Any) -> bool:
-    kind: str | None = signature.get("subtask_type")
+def _may_start_chord(signature: Any) -> bool:
+    kind = signature.get("subtask_type")
     if kind == "chain":  # Celery turns a group with a successor into a chord.
         return any(each.get("subtask_type") for each in islice(signature["kwargs"]["tasks"], 1))
     if kind == "group":
-        return any(map(_starts_chord, signature["kwargs"]["tasks"]))
-    return kind == "chord"
+        return any(map(_may_start_chord, signature["kwargs"]["tasks"]))
+    return bool(kind)  # A subclass of a chord can have any name.
 
 
 def _list_ids(group: Any) -> Iterator[str]:
