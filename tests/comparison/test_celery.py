@@ -24,6 +24,11 @@ POOLS = {  # The flags of a worker, and its slots.
     "solo": ("--pool=solo", 1),
     "autoscale": ("--autoscale=3,1", 3),
 }
+SETTINGS = {
+    "spawn": {"worker_pool_start_method": "spawn"},
+    # As with `setup`. After a reconnect, a task's greenlet would restore the prefetch, which can crash Celery's loop.
+    "gevent": {"worker_enable_prefetch_count_reduction": False},
+}
 LAYERS = {"sentry2": "sentry-2.53", "batches": "celery-batches"}
 WITH_WORKLOADS = ("once", "singleton", "batches", "schemas")
 WITH_TRACES = {"sentry": "Sentry", "ddtrace": "ddtrace", "opentelemetry": "OpenTelemetry"}
@@ -144,7 +149,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         member=case.member,
         with_release=IS_LONG or case in WITH_RELEASE,
         packages=packages,
-        settings={"worker_pool_start_method": "spawn"} if case.pool == "spawn" else {},
+        settings=SETTINGS.get(case.pool, {}),
         defaults={"broker_heartbeat": heartbeat_s} if case.event in events.WITH_SHORT_HEARTBEATS else {},
     )
     for name in WITH_TRACES.keys() & packages:
