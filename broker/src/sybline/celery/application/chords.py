@@ -19,9 +19,9 @@ from celery import states
 from celery.app.task import Context
 from celery.canvas import maybe_signature
 from celery.utils.functional import maybe_list
+from kombu.utils.compat import detect_environment
 
 from sybline.celery.mixins import Extension, extend
-from sybline.client.green import patching_library
 
 _REDIS: Final = "celery.backends.redis"
 _DJANGO: Final = "django_celery_results.backends.database"
@@ -43,6 +43,10 @@ def _is_from(backend: Any, module: str) -> bool:
 
 def _is_guarded(backend: Any) -> bool:
     return any(_is_from(backend, each) for each in _GUARDED)
+
+
+def _has_greenlets() -> bool:
+    return detect_environment() in ("gevent", "eventlet")
 
 
 class ChordCounting(Extension):
@@ -229,7 +233,7 @@ def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> An
 
 def _may_send_before_commit(body: Any) -> bool:
     """A greenlet that waits for a row lock stops the sender too, and a new chord's parts must see its counter."""
-    return not patching_library() and not _may_start_chord(body or {})
+    return not _has_greenlets() and not _may_start_chord(body or {})
 
 
 def _may_start_chord(signature: Any) -> bool:
@@ -296,7 +300,7 @@ class _Polling(Extension):
 @contextmanager
 def _excluding_greenlets(key: str) -> Iterator[None]:
     """Most database drivers stop all greenlets while they wait for a row lock, including the one that holds it."""
-    if not patching_library():
+    if not _has_greenlets():
         yield
         return
     lock = _body_locks.setdefault(key, threading.RLock())
