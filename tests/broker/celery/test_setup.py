@@ -37,6 +37,11 @@ def start(app: Any) -> None:
     JobWorker(worker).create(worker)
 
 
+def test_worker_keeps_its_prefetch_after_a_reconnect() -> None:
+    name = "worker_enable_prefetch_count_reduction"
+    assert (new_app().conf[name], Celery(set_as_current=False).conf[name]) == (False, True)
+
+
 @pytest.mark.parametrize(
     ("name", "namespace"), [("task_acks_late", None), ("CELERY_TASK_ACKS_LATE", "CELERY"), ("CELERY_ACKS_LATE", None)]
 )
