@@ -106,6 +106,23 @@ async def test_old_worker_retries_a_message_with_a_new_argument() -> None:
         await work_until(broker, lambda: queue(amqp).scheduled)
 
 
+async def test_message_that_arrived_without_its_key_is_not_dropped_when_it_sends_itself() -> None:
+    def send_next(account, page):
+        for actor in (paging, other):
+            for each in ("acme", "zenith"):
+                actor.send_with_options(args=(each, page + 1), delay=600_000)
+
+    async with serving() as (amqp, broker):
+        await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "paging", ("acme", 2), {}, {}))
+        paging, other = (
+            dramatiq.actor(send_next, actor_name=name, broker=broker, unique="account") for name in ("paging", "other")
+        )
+        await asyncio.to_thread(send_next, "acme", 0)  # These four hold the keys.
+        await work_until(broker, lambda: not (queue(amqp).ready or queue(amqp).leased))
+        waiting = [dramatiq.Message.decode(each.body) for each in await peek(amqp)]
+        assert [(each.actor_name, *each.args) for each in waiting if each.args[1] == 3] == [("paging", "acme", 3)]
+
+
 @pytest.mark.parametrize("sends_exceptions", [True, False])
 async def test_newer_call_replaces_the_retry_of_a_debounced_job(sends_exceptions: bool) -> None:
     async with serving(send_exceptions=sends_exceptions) as (amqp, broker):

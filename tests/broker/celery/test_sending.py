@@ -75,6 +75,57 @@ def test_header_of_a_tracer_hides_neither_key_nor_tenant(app) -> None:
     assert take_headers(app).items() >= {TENANT: "acme", "x-unique-retry": True}.items()
 
 
+@pytest.mark.parametrize(
+    ("options", "request_headers", "callee", "account", "is_marked"),
+    [
+        pytest.param({}, {"parent_id": "0"}, "paging", "acme", True, id="from a worker without setup"),
+        pytest.param({}, {}, "paging", "acme", True, id="protocol 1"),
+        pytest.param({}, {"parent_id": None}, "paging", "acme", False, id="from outside a task"),
+        pytest.param({}, {"parent_id": "0"}, "paging", "other", False, id="other arguments"),
+        pytest.param({}, {"parent_id": "0"}, "other", "acme", False, id="other task"),
+        pytest.param({"unique_until": "delivery"}, {"parent_id": "0"}, "paging", "acme", False, id="until delivery"),
+    ],
+)
+def test_task_that_arrived_without_its_key_marks_only_its_own_next_run(
+    app, options, request_headers, callee, account, is_marked
+) -> None:
+    def send_next(account, page, next_account):
+        app.tasks[callee].delay(next_account, page + 1, None)
+
+    for name in ("paging", "other"):
+        app.task(send_next, name=name, shared=False, unique=["account"], **options)
+    run(app.tasks["paging"], {"id": "1"} | request_headers, "acme", 2, account)
+    sent = take_headers(app)
+    assert (KEY in sent, "x-unique-retry" in sent) == (True, is_marked)
+
+
+def test_task_whose_own_arguments_make_no_key_still_sends_itself(app) -> None:
+    @app.task(shared=False, unique=True)
+    def loop(account):
+        loop.delay("acme")
+
+    run(loop, {"id": "1", "parent_id": "0"}, object())
+    assert KEY in take_headers(app)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+async def test_next_page_is_stored_while_a_worker_without_setup_holds_the_key(scheme: str) -> None:
+    def program() -> None:
+        with connected_app(url_of(amqp, scheme)) as app:
+
+            @app.task(shared=False, unique=["account"])
+            def paging(account, page):
+                paging.delay(account, page + 1)
+
+            # Page 1 keeps the key until its ack. Its worker has sent page 2 without one.
+            run(paging, {"id": "2", "parent_id": paging.delay("acme", 1).id}, "acme", 2)
+
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program)
+        assert amqp.api.log.machine.queue("celery").ready == 2
+
+
 def with_session(function):
     @wraps(function)
     def wrapper(*args, **kwargs):

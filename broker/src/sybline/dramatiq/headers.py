@@ -27,7 +27,6 @@ def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) ->
     if misplaced := [name for name in OPTION_NAMES if name != "tenant" and name in message.options]:
         raise TypeError(f"{message.actor_name}: {misplaced[0]} is an option of the actor, not of one message")
     running = running_message.get()
-    delivered = delivered_headers(running)
     is_retry = running is not None and running.message_id == message.message_id
     is_part_of_job = any(map(message.options.get, _PART_OF_JOB)) or continues_running_job(message)
     headers: dict[str, Any] = {}
@@ -39,8 +38,8 @@ def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) ->
             build = own.debounce_headers if own.debounce_s and not is_part_of_job else own.unique_headers
             headers |= build(message.args, message.kwargs, tenant)
     if is_retry:  # With the key of a debounced job, a newer call replaces the retry.
-        headers |= {name: delivered[name] for name in KEY_HEADERS if name in delivered}
-    if UNIQUE_KEY_HEADER in headers and (is_part_of_job or is_next_run(headers[UNIQUE_KEY_HEADER], delivered)):
+        headers |= {name: value for name, value in delivered_headers(running).items() if name in KEY_HEADERS}
+    if UNIQUE_KEY_HEADER in headers and (is_part_of_job or _is_next_run(message, own, headers)):
         headers[UNIQUE_RETRY_HEADER] = True
     if delay_ms:
         headers[DELAY_HEADER] = to_delay_ms(message.actor_name, delay_ms / 1000)
@@ -71,6 +70,15 @@ def continues_running_job(message: Any) -> bool:
         return False
     successors = (running.options.get("pipe_target"), *running.options.get("group_completion_callbacks", ()))
     return message.message_id in (running.message_id, *(each["message_id"] for each in successors if each))
+
+
+def _is_next_run(message: Any, own: JobOptions | None, headers: dict[str, Any]) -> bool:
+    if (running := running_message.get()) is None:
+        return False
+    delivered = delivered_headers(running)
+    if UNIQUE_KEY_HEADER not in delivered and own is not None and running.actor_name == message.actor_name:
+        delivered = own.missing_headers(running.args, running.kwargs, headers.get(GROUP_HEADER, ""))
+    return is_next_run(headers[UNIQUE_KEY_HEADER], delivered)
 
 
 def _tenant_of(message: Any, own: JobOptions | None, running: Any) -> str:

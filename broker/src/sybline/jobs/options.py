@@ -160,6 +160,16 @@ class JobOptions:
             return {}
         return {UNIQUE_KEY_HEADER: self._key_of(args, kwargs, tenant), **self._rule}
 
+    def missing_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any], tenant: str) -> dict[str, Any]:
+        """Return the unique headers that a running job lacks, because a worker without Sybline's package has sent it.
+
+        The run before it may still hold the key, and must not make the run after it a duplicate.
+        """
+        try:
+            return self.unique_headers(args, kwargs, tenant)
+        except TypeError:  # No run with these arguments can have had a key.
+            return {}
+
     def debounce_headers(self, args: Sequence[Any], kwargs: Mapping[str, Any], tenant: str = "") -> dict[str, Any]:
         """Return the headers of a debounced call. A call that other jobs wait for must not get them."""
         key = self._key_of(args, kwargs, tenant)
@@ -217,7 +227,7 @@ def without_key(headers: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def is_next_run(key: object, running: Mapping[str, Any]) -> bool:
-    """Return whether the running job, which has these headers, sends itself again while it still holds its key."""
+    """Return whether the running job, which has these headers, sends itself again while its key is still taken."""
     return bool(running.get(UNIQUE_UNTIL_HEADER) == "ack" and key == running.get(UNIQUE_KEY_HEADER))
 
 

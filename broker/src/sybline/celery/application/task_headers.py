@@ -72,7 +72,7 @@ class TaskHeaders:
             if self._own is not None:
                 self.values = self._own.unique_headers(self._args, self._kwargs, self._tenant) | self.values
         key = self.values.get(UNIQUE_KEY_HEADER)
-        if key is not None and (self._is_part_of_job() or is_next_run(key, self._inherited)):
+        if key is not None and (self._is_part_of_job() or self._is_next_run(key)):
             self.values[UNIQUE_RETRY_HEADER] = True
         self.debounce_headers = self._build_debounce_headers()
 
@@ -117,6 +117,15 @@ class TaskHeaders:
         # The body of a chord has its id already. The last task of the header sends it, or the task that polls it.
         is_in_chord = self._inherited.get("chord") or self._inherited.get("task") == "celery.chord_unlock"
         return bool((is_in_chord or sent_chord.get() is not None) and self._options.get("task_id"))
+
+    def _is_next_run(self, key: object) -> bool:
+        """Return whether the running task sends itself again. Without a parent, no earlier run of it holds the key."""
+        running = self._inherited
+        is_same_task = self._running is not None and self._running.name == self._name
+        has_parent = running.get("parent_id", True)  # Protocol 1 has no such field, so there may be one.
+        if is_same_task and has_parent and UNIQUE_KEY_HEADER not in running and self._own is not None:
+            running = self._own.missing_headers(running.get("args") or (), running.get("kwargs") or {}, self._tenant)
+        return is_next_run(key, running)
 
     def _build_debounce_headers(self) -> dict[str, Any]:
         if self._own is None or not self._own.debounce_s:
