@@ -4,13 +4,14 @@ import asyncio
 import os
 import subprocess
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
 import dramatiq
 import pytest
+from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.errors import QueueJoinTimeout
 from dramatiq.middleware import AgeLimit, Pipelines, Retries
@@ -121,6 +122,25 @@ async def test_message_that_arrived_without_its_key_is_not_dropped_when_it_sends
         await work_until(broker, lambda: not (queue(amqp).ready or queue(amqp).leased))
         waiting = [dramatiq.Message.decode(each.body) for each in await peek(amqp)]
         assert [(each.actor_name, *each.args) for each in waiting if each.args[1] == 3] == [("paging", "acme", 3)]
+
+
+@pytest.mark.parametrize(("until", "pages"), [("ack", [2]), ("delivery", [])])
+async def test_next_run_that_a_plain_worker_has_delayed_leaves_the_delay_queue(until: str, pages: list[int]) -> None:
+    def send_pages() -> None:
+        actor.send_with_options(args=("acme", 1), delay=600_000)  # It holds the key.
+        with closing(RabbitmqBroker(url=url_of(amqp), confirm_delivery=True, middleware=[])) as plain:
+            plain.enqueue(actor.message("acme", 2), delay=1)
+
+    def is_idle() -> bool:
+        return not any(queue(amqp, name).ready or queue(amqp, name).leased for name in ("default.DQ", "default"))
+
+    ran: list[int] = []
+    async with serving() as (amqp, broker):
+        options = {"actor_name": "paging", "unique": "account", "unique_until": until}
+        actor = dramatiq.actor(lambda account, page: ran.append(page), broker=broker, **options)
+        await asyncio.to_thread(send_pages)
+        await work_until(broker, is_idle)
+        assert ran == pages
 
 
 @pytest.mark.parametrize("sends_exceptions", [True, False])

@@ -36,10 +36,11 @@ from sybline.dramatiq.headers import (
     build_headers,
     continues_running_job,
     delivered_headers,
+    is_worker_consumer,
     remaining_age_ms,
     running_message,
 )
-from sybline.dramatiq.middleware import JobMiddleware, is_worker_consumer
+from sybline.dramatiq.middleware import JobMiddleware
 from sybline.dramatiq.orphans import watch_orphans
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key

@@ -13,8 +13,7 @@ from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
-from sybline.dramatiq.headers import remaining_age_ms
-from sybline.dramatiq.middleware import is_worker_consumer
+from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
 from sybline.jobs import unknown_jobs
 from sybline.jobs.frameworks import DRAMATIQ, field_of
 from sybline.jobs.options import without_key

@@ -14,12 +14,14 @@ from sybline.amqp_codec.properties import (
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
+    UNIQUE_UNTIL_HEADER,
 )
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, JobOptions, is_next_run, read_tenant, to_delay_ms
 
 # A message with one of these options continues a job, or other messages wait for it.
 _PART_OF_JOB: Final = ("retries", "pipe_target", "group_completion_uuid", "on_success")
 running_message: ContextVar[Any] = ContextVar("running_message", default=None)  # The one that this thread processes.
+is_worker_consumer: ContextVar[bool] = ContextVar("is_worker_consumer", default=False)
 
 
 def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) -> dict[str, Any]:
@@ -73,6 +75,9 @@ def continues_running_job(message: Any) -> bool:
 
 
 def _is_next_run(message: Any, own: JobOptions | None, headers: dict[str, Any]) -> bool:
+    """Return whether a job may be sending itself again, so that the key may belong to an earlier run of it."""
+    if is_worker_consumer.get():  # The message leaves dramatiq's delay queue, and any actor may have put it there.
+        return headers.get(UNIQUE_UNTIL_HEADER) == "ack"
     if (running := running_message.get()) is None:
         return False
     delivered = delivered_headers(running)

@@ -1,16 +1,13 @@
 """Tracks what each thread of a dramatiq worker is doing, and checks the jobs of a `StubBroker`."""
 
-from contextvars import ContextVar
 from typing import Any
 
 from dramatiq import Middleware
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import MiddlewareError
 
-from sybline.dramatiq.headers import build_headers, running_message
+from sybline.dramatiq.headers import build_headers, is_worker_consumer, running_message
 from sybline.jobs.options import OPTION_NAMES, JobOptions
-
-is_worker_consumer: ContextVar[bool] = ContextVar("is_worker_consumer", default=False)
 
 
 class _InvalidJobError(MiddlewareError, TypeError, ValueError):  # type: ignore[misc]  # dramatiq is not checked
