@@ -11,6 +11,14 @@ from celery.worker.request import Request
 from celery_packages import PACKAGES, start_packages
 from observing import BROKER_URL, IS_CONVERTED, OPTIONS, REDIS_URL, hold, meet, note, noted, wait_for, work_briefly
 
+
+@signals.task_prerun.connect  # Before the packages connect theirs: ddtrace keeps one span for each task id.
+def wait_for_earlier_runs(sender, task_id, **_):
+    """Celery stores RETRY after it has sent the retry, and could overwrite the result of a quick one."""
+    if retries := sender.request.retries:
+        wait_for(lambda: len(noted(f"_ends of {task_id}")) >= retries)
+
+
 DEFAULTS.update(OPTIONS.get("defaults", {}))  # Unlike a setting, this leaves `setup` its choice.
 app = start_packages()("celery_app", broker=BROKER_URL, backend="django-db" if "results" in PACKAGES else REDIS_URL)
 if IS_CONVERTED:
@@ -41,9 +49,6 @@ def on_signal(signal, sender=None, request=None, task_id=None, **_):
     note(f"hooks of {name}", signal.name)
     if signal is signals.task_prerun:
         note(f"runs of {name}")
-        # Celery stores RETRY after it has sent the retry, and could overwrite the result of a quick one.
-        if retries := sender.request.retries:
-            wait_for(lambda: len(noted(f"_ends of {task_id}")) >= retries)
     elif signal is signals.task_postrun:
         note(f"_ends of {name}")
         note(f"_ends of {task_id}")
