@@ -24,7 +24,7 @@ app = start_packages()("celery_app", broker=BROKER_URL, backend="django-db" if "
 if IS_CONVERTED:
     import sybline.celery
 
-    sybline.celery.setup(app)
+    sybline.celery.setup(app, **OPTIONS.get("setup", {}))
 if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown job.
     try:
         from sybline.jobs import unknown_jobs
