@@ -217,6 +217,7 @@ nav:
       - internals/releasing.md
       - Decisions: adr/0000-how-we-decide.md
   - Releases:
+      - releases/0.11.0.md
       - releases/0.10.0.md
       - releases/0.9.0.md
       - releases/0.8.0.md

@@ -4,7 +4,8 @@ A behaviour may change only if the old one contradicted that release's manual, l
 permissions. A test may also be left out because it examines a private name, or has a race of its own.
 """
 
-EIGHTH, NINTH = "3cdee376", "3406f906"  # This module also runs in the trees of releases, which do not know themselves.
+# This module also runs in the trees of releases, which do not know themselves.
+EIGHTH, NINTH, TENTH = "3cdee376", "3406f906", "2a800be87"
 
 BREAK = "0.9.0 broke this, and no behaviour serves both releases; docs/stability.md names it."
 RESTORED = "0.9.0 contradicted its promise that programs of 0.8.0 keep working."
@@ -15,6 +16,7 @@ LEAK = "0.8.0 let a user read the failed jobs of a queue that was closed to that
 
 # By release: a difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, dict[str, str]] = {
+    TENTH: {},
     NINTH: {
         "jobs behind a timer: 3 -> 1": RESTORED,
         "drop beside a part of a chord: False -> True": RESTORED,
@@ -42,6 +44,7 @@ NOTES: dict[str, dict[str, str]] = {
 
 # By release: the beginning of a test's id below tests/. * stands for any text.
 TESTS: dict[str, dict[str, str]] = {
+    TENTH: {},
     EIGHTH: {
         "broker/celery/test_setup.py::test_setting_that_loads_late": PRIVATE,
         "broker/celery/test_setup.py::test_wrong_option_stops": PRIVATE,

@@ -14,7 +14,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 10  # The newest version that this program knows.
+KNOWN: Final = 11  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
 # to this one and replays its log.
@@ -152,6 +152,8 @@ RPC_PATTERN: Final = 10  # In a role, `<celery-rpc>` allows the queues of Celery
 WORKERS_REPLACE_JOBS: Final = 10  # In a role, `<replace>QUEUE` lets the workers of a queue replace its jobs (F-23).
 KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, and stay in its queue (F-22).
 NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-15).
+
+# --- release 0.11.0 ---
 
 
 def unsupported_version_message(version: int) -> str:
