@@ -180,9 +180,11 @@ async def compare(
     return notes["plain"]
 
 
-async def compare_with_releases(directory: Path, scenario: Callable[[Side], Awaitable[None]], **options: Any) -> None:
-    """Run a scenario on this program and on each release that has `setup`, and fail on any unlisted change."""
-    sides = {"converted": (TESTED, TESTED)} | {each: (each, each) for each in releases.since(8)}
+async def compare_with_releases(
+    directory: Path, scenario: Callable[[Side], Awaitable[None]], since: int = 8, **options: Any
+) -> None:
+    """Run a scenario on this program and on each release from a state version on, and fail on any unlisted change."""
+    sides = {"converted": (TESTED, TESTED)} | {each: (each, each) for each in releases.since(since)}
     _check_releases(await _run_sides(directory, scenario, sides, (), "amqp", options))
 
 

@@ -53,7 +53,7 @@ SHORT = [
     Case(backlog, "fork", "5.3", "ddtrace results schemas"),
     Case(faults, "fork", "5.6", "batches"),
     Case(restart, "autoscale", "5.7"),
-    Case(shutdown, "threads", "5.5"),
+    Case(shutdown, "threads", "5.5", "header"),
     Case(half_converted, "solo", "5.4", "sentry"),
     Case(removal, "threads", "5.7"),
     Case(removal, "threads", "5.7", scheme="sybline"),

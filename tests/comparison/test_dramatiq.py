@@ -17,12 +17,15 @@ POOLS = {
     "spawn": "-m dramatiq --use-spawn",
     "gevent": "-m gevent.monkey --module dramatiq",
 }
-SHORT = [("backlog", "spawn"), ("mixed_releases", "fork")]
-LONG = list(product((event.__name__ for event in events.ALL), POOLS))
+TRACED = ("backlog", "fork", True)  # No release up to 0.10.0 works under these tracers.
+SHORT = [("backlog", "spawn", False), ("mixed_releases", "fork", False), TRACED]
+LONG = [*product((event.__name__ for event in events.ALL), POOLS, [False]), TRACED]
 
 
-@pytest.mark.parametrize(("name", "pool"), LONG if IS_LONG else SHORT)
-async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name: str, pool: str) -> None:
+@pytest.mark.parametrize(("name", "pool", "is_traced"), LONG if IS_LONG else SHORT)
+async def test_an_application_does_the_same_with_our_broker(
+    tmp_path: Path, name: str, pool: str, is_traced: bool
+) -> None:
     event = getattr(events, name)
     command = f"{POOLS[pool]} dramatiq_app --processes=1 --threads={SLOTS}".split()
 
@@ -34,4 +37,5 @@ async def test_an_application_does_the_same_with_our_broker(tmp_path: Path, name
         await fleet.finish()
 
     query = f"?heartbeat={events.HEARTBEAT_S}" if event in events.WITH_SHORT_HEARTBEATS else ""
-    await compare(tmp_path, scenario, with_release=IS_LONG or name == "backlog", query=query)
+    with_release = (IS_LONG or name == "backlog") and not is_traced
+    await compare(tmp_path, scenario, with_release=with_release, query=query, is_traced=is_traced)

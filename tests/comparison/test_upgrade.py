@@ -1,5 +1,7 @@
 """Programs whose behaviour a release has changed do the same as on 0.8.0 and every later release."""
 
+import asyncio
+import shutil
 import sys
 from pathlib import Path
 
@@ -8,7 +10,7 @@ import pytest
 import sybline
 from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import queues_pb2 as pb
-from tests.comparison.harness import Side, compare_with_releases
+from tests.comparison.harness import CURRENT, Side, compare_with_releases
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN
 
@@ -74,6 +76,25 @@ async def administration(side: Side) -> None:
     side.note("backlog at a rate limit", limited.queue.flow.backlog)
 
 
-@pytest.mark.parametrize("scenario", [jobs, schedulers, administration])
+async def neighbours(side: Side) -> None:
+    slow, other = (side.shell(name, "neighbours_app") for name in ("slow", "other"))
+    calls = "send_behind_a_partial(); ask_for_a_direct_reply(); send_under_opentelemetry(); send_beneath_hooks()"
+    await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(calls))
+    if side.package == CURRENT:  # No release is an oracle for this. Only the first of the equal jobs is ready.
+        assert [side.notes()[f"jobs of dramatiq under a tracer {x} ours"] for x in ("before", "after")] == [
+            [[True]]
+        ] * 2
+
+
+async def fixtures(side: Side) -> None:
+    side.python = Path(sys.executable)  # The fixtures start a member.
+    side.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    shutil.copy(Path(__file__).with_name("programs") / "older_project_tests.py", side.directory / "test_project.py")
+    (tests := side.start("pytest", "-m", "pytest", "-q", "--basetemp=base")).is_stopping = True
+    await tests.stop()
+    assert len(side.notes()) == 2
+
+
+@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, fixtures])
 async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
-    await compare_with_releases(tmp_path, scenario, packages=["beat"])
+    await compare_with_releases(tmp_path, scenario, since=9 if scenario is fixtures else 8, packages=["beat"])

@@ -9,6 +9,8 @@ EIGHTH, NINTH, TENTH = "3cdee376", "3406f906", "2a800be87"
 
 BREAK = "0.9.0 broke this, and no behaviour serves both releases; docs/stability.md names it."
 RESTORED = "0.9.0 contradicted its promise that programs of 0.8.0 keep working."
+BROKEN = "0.10.0 contradicted its promise that programs of 0.9.0 keep working."
+TRACED = "Under OpenTelemetry's instrumentation of pika, it doubled unique jobs, ran delayed ones at once, or raised."
 PRIVATE = "It calls a private name that is gone."
 BACKLOG = "0.8.0 gave different backlogs for equal rates, such as 50/s and 3000/m."
 LOST_RETRIES = "0.8.0 lost the retries of a unique task on a worker without `setup`."
@@ -16,8 +18,16 @@ LEAK = "0.8.0 let a user read the failed jobs of a queue that was closed to that
 
 # By release: a difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, dict[str, str]] = {
-    TENTH: {},
+    TENTH: {
+        "jobs of * beneath a hook: 0 -> 1": BROKEN,
+        "jobs of * under a tracer * ours: * -> *": TRACED,
+        "jobs of three accounts behind a partial: 1 -> 3": "It lost jobs.",
+        "direct reply: * -> quoted": BROKEN,
+        "send of * over a slow link: * -> stored": BROKEN,
+        "test of *: * -> passed": BROKEN,
+    },
     NINTH: {
+        "jobs of * under a tracer * ours: * -> *": TRACED,
         "jobs behind a timer: 3 -> 1": RESTORED,
         "drop beside a part of a chord: False -> True": RESTORED,
         "result of an expired unique task: PENDING -> REVOKED": RESTORED,
@@ -27,6 +37,8 @@ NOTES: dict[str, dict[str, str]] = {
         "runs of two schedulers with their own tick: doubled -> single": "It doubled jobs.",
     },
     EIGHTH: {
+        "jobs of * under a tracer * ours: * -> *": TRACED,
+        "jobs of three accounts behind a partial: 1 -> 3": "It lost jobs.",
         "jobs of three tenants for one document: 1 -> 3": BREAK,
         "runs nine hours late: 0 -> 1": BREAK,
         "signals for five stored tasks: 5 -> more": BREAK,
@@ -44,7 +56,11 @@ NOTES: dict[str, dict[str, str]] = {
 
 # By release: the beginning of a test's id below tests/. * stands for any text.
 TESTS: dict[str, dict[str, str]] = {
-    TENTH: {},
+    TENTH: {
+        "broker/amqp/test_numbered_publishes.py::test_wrong_header": (
+            "It demands the last position for a header, which failed every send of 0.9.0's programs under a tracer."
+        ),
+    },
     EIGHTH: {
         "broker/celery/test_setup.py::test_setting_that_loads_late": PRIVATE,
         "broker/celery/test_setup.py::test_wrong_option_stops": PRIVATE,

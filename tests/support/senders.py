@@ -1,8 +1,10 @@
 """The senders of Celery and dramatiq behind one interface, and proxies that hang or lose responses in front of them."""
 
 import asyncio
+import math
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -33,6 +35,7 @@ class Proxy:
         self.accepted = 0
         self.hung_below = 0.0  # The connections with lower numbers lose their responses, and stay open.
         self.breaks_at: Callable[[bytes], bool] = lambda _: False  # Whether a response ends its connection instead.
+        self.upload_bytes_per_s = math.inf
         self._sockets = [self._listener]
         threading.Thread(target=self._serve, daemon=True).start()
 
@@ -49,6 +52,8 @@ class Proxy:
         with suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := source.recv(65536)) and (number is None or not self.breaks_at(data)):
+                if number is None:
+                    time.sleep(len(data) / self.upload_bytes_per_s)
                 if number is None or number >= self.hung_below:
                     target.sendall(data)
         with suppress(OSError):

@@ -95,6 +95,14 @@ class PublishBlocked(NotApplied):
         self.voters, self.resource, self.member = voters, resource, member
 
 
+def name_alarm_limit(text: str) -> str:
+    """Return the text of an error, with the settings behind it if it is that of a resource alarm."""
+    for resource, mark in (("disk", "disk_low"), ("memory", "memory_high")):
+        if f"{resource} is almost full" in text:
+            return f"{text}, by limits.{mark}_mark_bytes or limits.{mark}_mark_ratio"
+    return text
+
+
 class NotProposed(NotApplied):
     """The command was dropped without effect, because the call ended before it was sent to the leader (C-4)."""
 

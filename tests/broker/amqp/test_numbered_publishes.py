@@ -55,13 +55,19 @@ async def test_number_that_was_skipped_or_forgotten_is_never_confirmed() -> None
         assert (await send(amqp, 44), await send(amqp, 45)) == (["close"], ["nack"])
 
 
-@pytest.mark.parametrize(
-    "headers", [{HEADER: 7}, {HEADER: f"{'a' * 32}:{0:015}"}, {HEADER: f"{'a' * 32}:{1:015}", "z": 1}]
-)
+@pytest.mark.parametrize("headers", [{HEADER: 7}, {HEADER: f"{'a' * 32}:{0:015}"}, {HEADER: f"{'a' * 32}:1", "z": 1}])
 async def test_wrong_header_closes_the_channel(headers: dict[str, Any]) -> None:
     async with serving_amqp() as amqp:
         (channel := await open_channel(amqp)).publish("q", b"x", headers=headers)
-        assert f"{HEADER} must be the last header" in (await channel.receive())["reply_text"]
+        assert f"{HEADER} must have 32 lowercase" in (await channel.receive())["reply_text"]
+
+
+async def test_number_counts_in_any_position() -> None:
+    async with serving_amqp() as amqp:
+        (channel := await open_channel(amqp)).publish("q", b"a1", headers={HEADER: f"{'a' * 32}:{1:015}", "a": 1})
+        assert (await channel.receive()).name == "basic.ack"
+        assert await send(amqp, 1) == ["ack"]
+        assert await take_all(amqp) == "a1"
 
 
 @pytest.mark.parametrize("has_asked", [True, False])

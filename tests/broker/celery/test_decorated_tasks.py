@@ -80,12 +80,15 @@ PASSING = {
     "context": atomic(),
     "cache": functools.cache,
     "class": Counted,
+    "partial with a keyword": wrapping(lambda function: functools.partial(function, client="client")),
     "function": through(call),
     "method": through(Runner().run),
 }
 OTHERS = {
     "session": through(call_with_session),
     "swap": swapping,
+    "partial": wrapping(lambda function: functools.partial(function, "client")),
+    "partial of a runner": wrapping(lambda function: functools.partial(call_with_session, function)),
     "consume": consuming,
     "mock": patch("os.getcwd"),
     "unreadable": through(eval("lambda function, *args: function(*args)")),

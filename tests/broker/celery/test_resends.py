@@ -1,5 +1,6 @@
 """A task whose confirm is lost is stored once, and gets the answer of its first attempt."""
 
+import asyncio
 import math
 import os
 import random
@@ -12,10 +13,13 @@ from amqp.exceptions import MessageNacked
 from celery import chord, group
 from celery.app.task import Context
 from dramatiq import Middleware
+from dramatiq.errors import ConnectionClosed
 from kombu import Producer
 from kombu.exceptions import OperationalError
 
+from sybline.state_machine.commands import RaiseVersion
 from tests.support.celery_apps import take_all, url_of
+from tests.support.python_client import connect
 from tests.support.senders import QUEUE, Scene, run_sender
 from tests.support.waiting import HANG_S
 
@@ -120,6 +124,37 @@ async def test_resent_task_learns_that_it_was_rejected() -> None:
         assert not left
 
     await run_sender(program, room=1)
+
+
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_error_for_a_full_queue_names_its_limit(kind: str) -> None:
+    async def limit_queue(scene: Scene) -> None:
+        async with connect(scene.amqp.api) as broker:
+            await broker.update_queue(QUEUE, max_messages=1, overflow="reject")
+
+    def program(scene: Scene) -> None:
+        scene.send(1)
+        asyncio.run(limit_queue(scene))
+        with pytest.raises((MessageNacked, OperationalError, ConnectionClosed), match="holds 1 of 1 messages"):
+            scene.send(2)
+
+    await run_sender(program, kind)
+
+
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_connection_from_before_an_upgrade_resends_without_a_copy(kind: str, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.client.job_capabilities._ASK_EVERY_S", 0)
+    loop = asyncio.get_running_loop()
+
+    def program(scene: Scene) -> None:
+        scene.send(1)
+        raising = scene.amqp.api.log.propose(RaiseVersion(10), deadline_s=HANG_S)
+        asyncio.run_coroutine_threadsafe(raising, loop).result(HANG_S)
+        left = lose_once(scene)
+        scene.send(2)
+        assert (scene.stored, left) == (2, [])
+
+    await run_sender(program, kind, version=9)
 
 
 async def test_older_members_revoke_no_resent_task() -> None:

@@ -105,11 +105,25 @@ async def test_task_that_fills_the_socket_waits_for_an_alarm_too() -> None:
 
 
 @slow
+@short_limits
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_upload_over_a_slow_link_outlasts_all_limits(kind: str, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.amqp.connection._TICK_S_MAX", SILENCE_S / 5)
+
+    def program(scene: Scene) -> None:
+        scene.proxies[0].upload_bytes_per_s = 1_200_000
+        scene.send("x" * 4_000_000)
+        assert (scene.stored, scene.proxies[1].accepted) == (1, 0)
+
+    await run_sender(program, kind)
+
+
+@slow
 @pytest.mark.parametrize("kind", [*KINDS, "group"])
 async def test_send_timeout_ends_the_wait_for_an_alarm(kind: str) -> None:
     def program(scene: Scene) -> None:
         scene.amqp.api.log.short = ALARM
-        with pytest.raises((OperationalError, ConnectionClosed), match=r"send_timeout of 0\.8 seconds"):
+        with pytest.raises((OperationalError, ConnectionClosed), match=r"send_timeout of 0\.8 seconds.*disk_low_mark"):
             (group(scene.task.s(), scene.task.s()).delay if kind == "group" else scene.send)(1)
         scene.amqp.api.log.short = None
 

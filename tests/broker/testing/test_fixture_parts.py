@@ -25,14 +25,15 @@ def test_no_variable_of_the_application_configures_the_member():
     assert [each for each in variables_that_set(tuple(KEYS)) if not member_process.SETTING_VARIABLES.match(each)] == []
 
 
-@pytest.mark.parametrize("name", ["sync", "tasks.sync", "shop.tasks.snyc", "nothing"])
+@pytest.mark.parametrize("name", ["sync", "tasks.sync", "shop.tasks.snyc", "shop.nothing"])
 def test_wrong_name_is_an_error_and_a_foreign_one_a_warning(name):
     (names := JobNames()).registries.append(lambda: ["shop.tasks.sync"])
     names.check("shop.tasks.sync")
     with pytest.raises(ValueError, match=f"no task or actor is named '{name}'"):
         names.check(name)
-    with pytest.warns(UserWarning, match="known_names"):
-        names.check("billing.charge")
+    for foreign in ("billing.charge", "charge_card"):
+        with pytest.warns(UserWarning, match="known_names"):
+            names.check(foreign)
 
 
 @pytest.mark.parametrize(

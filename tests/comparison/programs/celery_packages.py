@@ -3,6 +3,7 @@
 import os
 from weakref import WeakValueDictionary
 
+from amqp_hooks import append_header_in_py_amqp
 from observing import OPTIONS, note
 
 PACKAGES = OPTIONS.get("packages", ())
@@ -101,6 +102,7 @@ def start_packages():
         "sentry": start_sentry,
         "ddtrace": start_ddtrace,
         "opentelemetry": start_opentelemetry,
+        "header": append_header_in_py_amqp,
         "results": start_django,
         "schemas": start_django,
     }

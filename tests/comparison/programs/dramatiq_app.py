@@ -4,6 +4,7 @@ import os
 import time
 from functools import partialmethod
 
+import amqp_hooks
 import dramatiq
 from dramatiq.middleware import CurrentMessage, GroupCallbacks
 from dramatiq.rate_limits.backends import RedisBackend as Barriers
@@ -22,6 +23,10 @@ if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown jo
         from sybline import unknown_jobs
 
     unknown_jobs.WAIT_MS = 1000
+
+if OPTIONS["is_traced"]:
+    amqp_hooks.append_header_in_pika()
+    amqp_hooks.instrument_pika()
 
 _enqueued = {}
 

@@ -17,6 +17,7 @@ from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader, PendingPublish
 from sybline.amqp.context import Client, wait_for_commit_result
+from sybline.amqp.handshake import build_connection_start
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
 from sybline.amqp.order import OperationOrder
 from sybline.amqp.orphans import OrphanPolls
@@ -26,7 +27,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import ERROR_QUEUE, ORPHANS_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import CAPABILITY_QUEUE, ERROR_QUEUE, ORPHANS_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.service.activity import ChannelInfo, ChannelMode
@@ -138,6 +139,8 @@ class AmqpChannel:
             self._set_slots(method)
         elif isinstance(method, methods.QueueDeclare) and method.queue == ORPHANS_QUEUE:
             self._orphans.poll(method)
+        elif isinstance(method, methods.QueueDeclare) and method.queue == CAPABILITY_QUEUE:
+            self._report_capability(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())
@@ -303,6 +306,15 @@ class AmqpChannel:
         owner.set_error_text(position, error)
         if not method.no_wait:
             self._client.send(self.number, methods.QueueDeclareOk(ERROR_QUEUE, 0, 0))
+
+    def _report_capability(self, method: methods.QueueDeclare) -> None:
+        """Say whether a new connection would get a capability, since connection.start cannot be repeated."""
+        if not isinstance(name := method.arguments.get("capability"), str):
+            raise precondition_failed(f"{CAPABILITY_QUEUE} needs the argument capability, a name")
+        properties = build_connection_start(self._client.context, has_certificate=False).server_properties
+        if not method.no_wait:
+            count = int(properties["capabilities"].get(name, False))
+            self._client.send(self.number, methods.QueueDeclareOk(CAPABILITY_QUEUE, count, 0))
 
     def _set_slots(self, method: methods.QueueDeclare) -> None:
         """Set the prefetch of the whole channel. Unlike basic.qos, this can set 0, and an order of queues (T-14)."""

@@ -252,6 +252,8 @@ class AmqpConnection:
         if may_miss_ping or (timeout_s and self._idle_s + self._tick_s > timeout_s / 2):
             wire.reply(HEARTBEAT)
             self._idle_s = 0.0
+        if self._answers_pings:
+            self.intake.report_upload()
         wire.has_read = wire.has_written = False
         if timeout_s and self._silent_s >= 2 * timeout_s:
             user = self.client.login.account

@@ -7,7 +7,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
-from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
+from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table, split_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
@@ -195,14 +195,18 @@ class ContentReader:
 
     def _take_sequence(self, values: dict[str, bytes], headers: FieldTable) -> bytes:
         """Return the properties without the message's number. A retry or a redrive must not inherit that."""
-        numbering = read_sequence(values["headers"])
-        if numbering is None or next(reversed(headers)) != SEQUENCE_HEADER:
+        table = values.pop("headers")
+        entry, rest = table[-ENTRY_BYTES:], table[:-ENTRY_BYTES]
+        if next(reversed(headers)) != SEQUENCE_HEADER:  # A tracer has added its own.
+            entries = split_table(table)
+            entry, rest = entries.pop(SEQUENCE_HEADER), b"".join(entries.values())
+        if (numbering := read_sequence(entry)) is None:
             raise precondition_failed(
-                f"{SEQUENCE_HEADER} must be the last header, and have 32 lowercase hexadecimal digits, a colon, and a "
-                "positive number of 15 digits"
+                f"{SEQUENCE_HEADER} must have 32 lowercase hexadecimal digits, a colon, and a positive number of 15 "
+                "digits"
             )
         self._numbering = numbering
-        if rest := values.pop("headers")[:-ENTRY_BYTES]:
+        if rest:
             values["headers"] = rest
         return join_properties(values)
 

@@ -14,6 +14,7 @@ from sybline.amqp_codec.extensions import (
     ORPHANS_CAPABILITY,
     PING_CAPABILITY,
     SLOTS_CAPABILITY,
+    UPGRADES_CAPABILITY,
 )
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
@@ -42,6 +43,7 @@ _CAPABILITIES: Final = (
     "direct_reply_to",
     ORPHANS_CAPABILITY,
     PING_CAPABILITY,
+    UPGRADES_CAPABILITY,
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
 )

@@ -124,6 +124,13 @@ class InputBackpressure:
         if self._client.supports("connection.blocked"):
             self._client.send(0, notice)
 
+    def report_upload(self) -> None:
+        """Tell a client that its message is still arriving, because its ping waits behind that (ADR-0065)."""
+        wire = self._client.wire
+        is_uploading = wire.has_read and (wire.has_partial_frame or self.incomplete_bytes)
+        if is_uploading and not (wire.has_written or self._is_blocked) and self._client.supports("connection.blocked"):
+            self._client.send(0, methods.ConnectionUnblocked())
+
     def check_progress(self) -> None:
         """Close the connection if it has held its memory reservation for too long without a commit."""
         if self._share is not None and self._now_s() - self._progress_s > limits.AMQP_UPLOAD_S_MAX:

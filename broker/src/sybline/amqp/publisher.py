@@ -20,7 +20,12 @@ from sybline.amqp.context import Client
 from sybline.amqp.intake import InputBackpressure
 from sybline.amqp.linger import PipelineLinger
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import DUPLICATE_TEXT, RETURN_DUPLICATE_HEADER
+from sybline.amqp_codec.extensions import (
+    DUPLICATE_TEXT,
+    NACK_REASON_CODE,
+    NACK_REASONS_PROPERTY,
+    RETURN_DUPLICATE_HEADER,
+)
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
@@ -32,6 +37,7 @@ from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.jobs.schedule_headers import CLAIM_DENIED, ScheduleState
+from sybline.service.error_mapping import rejection_error
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueNumbered, EnqueueRun
 from sybline.state_machine.dedup.outcomes import message_outcomes
@@ -45,6 +51,7 @@ _BATCH_MESSAGES_MAX: Final = limits.MARKED_ROWS_MAX
 _MOVED_MESSAGES_MAX: Final = 256  # In one queue, these are within the budget of an entry.
 _NO_ROUTE: Final = 312
 _NACKED: Final = (*WITHOUT_ROOM, Reason.VHOST_FULL, Reason.UNIQUE_KEYS_FULL, Reason.ROUTES_CHANGED)
+_REPLY_TEXT_BYTES_MAX: Final = 255
 _UNROUTABLE: Final = (Reason.UNROUTABLE, Reason.KEY_NOT_FOUND)
 
 
@@ -337,13 +344,23 @@ class AmqpPublisher:
                 self._send_basic_return(message, CLAIM_DENIED, join_properties({"headers": fields}))
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
+            if (
+                message.producer
+                and message.tag
+                and origin.is_open
+                and self._client.properties.get(NACK_REASONS_PROPERTY)
+            ):
+                text = rejection_error(rejected).text.encode()[:_REPLY_TEXT_BYTES_MAX].decode(errors="ignore")
+                self._send_basic_return(structs.replace(message, body=b""), text, code=NACK_REASON_CODE)
             origin.nack(message.tag)
         else:
             origin.close_with_error(rejected)
 
-    def _send_basic_return(self, message: PendingPublish, text: str, properties: bytes = b"") -> None:
+    def _send_basic_return(
+        self, message: PendingPublish, text: str, properties: bytes = b"", code: int = _NO_ROUTE
+    ) -> None:
         wire, published = self._client.wire, message.target.method
-        method = encode_method(methods.BasicReturn(_NO_ROUTE, text, published.exchange, published.routing_key))
+        method = encode_method(methods.BasicReturn(code, text, published.exchange, published.routing_key))
         chunks: list[bytes | memoryview] = []
         properties = properties or read_properties(message.headers)
         append_message(chunks, message.origin.number, method, properties, message.body, wire.frame_bytes_max)

@@ -199,6 +199,10 @@ class AmqpWire(asyncio.Protocol):
             self._transport.resume_reading()
 
     @property
+    def has_partial_frame(self) -> bool:
+        return bool(self._partial)
+
+    @property
     def is_reading_paused_by_broker(self) -> bool:
         """Return whether this member has paused reading, so that missed heartbeats are not the client's fault."""
         return bool(self._pauses - {self})

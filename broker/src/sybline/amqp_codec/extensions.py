@@ -26,6 +26,12 @@ JOB_LIMITS_ARGUMENT: Final = "x-sybline-job-limits"  # With the job defaults: a 
 KEEP_LIMITS_ARGUMENT: Final = "x-sybline-keep-limits"  # They apply only to a queue that has never had any.
 # If a client has a property of this name too, the member answers each of its heartbeats at once.
 PING_CAPABILITY: Final = "sybline.ping"
+UPGRADES_CAPABILITY: Final = "sybline.upgrades"  # The member knows the next name.
+# Its declaration counts one message if the cluster now has the argument `capability`, as after an upgrade.
+CAPABILITY_QUEUE: Final = "amq.sybline.capability"
+# For a client with this property, a basic.return with the next code and the reason precedes a numbered message's nack.
+NACK_REASONS_PROPERTY: Final = "sybline.nack-reasons"
+NACK_REASON_CODE: Final = 506
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

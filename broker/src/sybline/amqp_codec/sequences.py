@@ -1,6 +1,6 @@
 """The header with which a publisher numbers its messages, so that a resent one is stored once (T-15).
 
-It has a fixed size and is the last of its table, so a member removes it without parsing the table a second time.
+It has a fixed size and is usually the last of its table. A member then removes it without parsing that a second time.
 """
 
 import re
@@ -19,7 +19,7 @@ def write_sequence(producer: str, sequence: int) -> str:
     return f"{producer}:{sequence:015}"
 
 
-def read_sequence(table: bytes) -> tuple[bytes, int] | None:
-    """Return the producer and the sequence number in the last ENTRY_BYTES of a table, or None if they are invalid."""
-    found = _ENTRY.fullmatch(table, len(table) - ENTRY_BYTES)
+def read_sequence(entry: bytes) -> tuple[bytes, int] | None:
+    """Return the producer and the sequence number in an encoded entry of a table, or None if they are invalid."""
+    found = _ENTRY.fullmatch(entry)
     return (bytes.fromhex(found[1].decode()), int(found[2])) if found else None

@@ -28,6 +28,7 @@ from sybline.client.order import OperationOrder
 from sybline.client.retries import retry_while
 from sybline.client.status import Status
 from sybline.client.vhosts import ConfirmedVhosts, vhost_metadata
+from sybline.errors import name_alarm_limit
 from sybline.v1 import accounts_pb2, mq_pb2
 
 T = TypeVar("T")
@@ -354,7 +355,7 @@ class Connection(LoopBound):
             return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
         reason = read_reason(error)
         tls = "" if reason or self.login.has_own_session else f", {'with' if self._access.tls else 'without'} TLS"
-        text = f"no member completed the call in time{tls}: {error.details()}"
+        text = f"no member completed the call in time{tls}: {name_alarm_limit(error.details() or '')}"
         return UnavailableError(text, reason or error.code().name, retryable=True)
 
     async def _try_login_step(self, step: Callable[[], Awaitable[None]]) -> None:

@@ -12,6 +12,7 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
 
 from sybline.client import compat
 from sybline.client.retries import Failure
+from sybline.errors import name_alarm_limit
 
 _DETAILS_KEY: Final = "grpc-status-details-bin"
 MEMBER_TOO_OLD_TEXT: Final = "the member runs an earlier release that lacks this feature; upgrade all members first"
@@ -141,7 +142,7 @@ def read_reason(error: grpc.aio.AioRpcError) -> str:
 
 def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
     """Convert a gRPC error to the client's exception."""
-    code, text = error.code(), error.details() or "the connection broke"
+    code, text = error.code(), name_alarm_limit(error.details() or "the connection broke")
     reason = read_reason(error) or code.name
     if code is grpc.StatusCode.UNAUTHENTICATED:
         return AuthenticationError(text, reason)

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from time import monotonic, sleep
 from typing import Final, Self, TypeVar
 
+from sybline.errors import name_alarm_limit
 from sybline.util.durations import to_seconds
 
 T = TypeVar("T")
@@ -43,6 +44,7 @@ class Send:
         self.timeout_s = timeout_s
         self.reconnects_until_s = monotonic() + OUTAGE_S if continues_job else -math.inf
         self.connect_timeouts = 0
+        self.alarm = ""  # The one that it has last waited for.
         self._ends_s = monotonic() + timeout_s
 
     def __enter__(self) -> Self:
@@ -56,7 +58,7 @@ class Send:
         """Return the time until the deadline, or raise SendTimeoutError."""
         if (left_s := self._ends_s - monotonic()) <= 0:
             text = f"the broker has not confirmed the job within the send_timeout of {self.timeout_s:g} seconds"
-            raise SendTimeoutError(f"{text}; it may still be stored")
+            raise SendTimeoutError("; ".join(filter(None, (text, "it may still be stored", self.alarm))))
         return left_s
 
     def limit_s(self, usual_s: float) -> float:
@@ -130,6 +132,14 @@ class SilenceWatch:
         """`ping` is None for a member before release 0.10.0, which answers none."""
         self.address, self._ping = address, ping
         self.is_blocked = False  # The member has announced an alarm.
+        self.alarm = ""
+        self.on_response()
+
+    def on_blocked(self, reason: str | None) -> None:
+        """Note an alarm, or None. A member also sends the latter while a message is arriving over a slow link."""
+        self.is_blocked, self.alarm = reason is not None, name_alarm_limit(reason or "")
+        if (send := current_send.get()) is not None:
+            send.alarm = self.alarm
         self.on_response()
 
     def on_frame(self) -> None:
@@ -161,6 +171,7 @@ class SilenceWatch:
         if send is not None:
             if self._unanswered_s >= min(RESPONSE_S, 0.8 * send.timeout_s):  # A later send must not start here again.
                 raise self.leave(f"it has not responded for {self._unanswered_s:.0f} seconds")
+            send.alarm = self.alarm
             send.remaining_s()
         if is_repeated or self._silent_s >= limit_s / 3:
             self._ping_once()

@@ -17,7 +17,14 @@ from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
 from dramatiq.results import Results
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import AMQPChannelError, AMQPConnectionError, AMQPError, ChannelClosedByBroker, UnroutableError
+from pika.exceptions import (
+    AMQPChannelError,
+    AMQPConnectionError,
+    AMQPError,
+    ChannelClosedByBroker,
+    NackError,
+    UnroutableError,
+)
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import (
@@ -28,9 +35,10 @@ from sybline.amqp_codec.properties import (
     UNIQUE_UNTIL_HEADER,
 )
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.job_producers import Producer, ProducerPool
-from sybline.dramatiq.connections import ConnectionWatch, connect, watch_of
+from sybline.dramatiq.connections import connect, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (
     build_headers,
@@ -64,6 +72,15 @@ class _Publish:
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
     is_duplicate: bool = False
+
+
+class _ExplainedNackError(NackError):  # type: ignore[misc]  # pika is not checked
+    """dramatiq's error shows this text, and pika's own would call the message unroutable."""
+
+    def __repr__(self) -> str:
+        return f"NackError: {self.messages[-1].method.reply_text}"
+
+    __str__ = __repr__
 
 
 _ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
@@ -145,15 +162,15 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     @property
     def channel(self) -> Any:
         channel = super().channel
-        if "basic_publish" not in vars(channel):  # dramatiq has no hook for headers.
+        if "sybline_capabilities" not in vars(channel):  # It marks our wrapper, since tracers set their own.
             try:
                 check_amqp_server(server := channel.connection._impl.server_properties)
             except UnsupportedBrokerError:
                 del self.connection  # Only a new one learns that the upgrade has ended.
                 raise
-            channel.basic_publish = partial(
-                _publish_with_headers, channel.basic_publish, server["capabilities"], watch_of(channel.connection)
-            )
+            channel.sybline_capabilities = Capabilities(server["capabilities"])
+            # dramatiq has no hook for headers.
+            channel.basic_publish = partial(_publish_with_headers, channel, channel.basic_publish)
         return channel
 
     @channel.deleter
@@ -302,34 +319,45 @@ def _publishing(publish: _Publish | None) -> Iterator[None]:
 
 
 def _publish_with_headers(
+    channel: Any,
     basic_publish: Callable[..., None],
-    capabilities: dict[str, bool],
-    watch: ConnectionWatch,
-    *values: Any,
-    **options: Any,
+    exchange: str,
+    routing_key: str,
+    body: Any,
+    properties: Any = None,
+    mandatory: bool = False,
 ) -> None:
+    """Replace pika's method. A tracer may call this with positional arguments, and with headers of its own."""
+    call = {"exchange": exchange, "routing_key": routing_key, "body": body, "properties": properties}
     if (publish := _publish.get()) is None:
-        basic_publish(*values, **options)
+        basic_publish(**call, mandatory=mandatory)
         return
-    if publish.headers:
-        options["properties"].headers = publish.headers
-        if publish.key_expires_ms is not None and capabilities.get(extensions.KEY_EXPIRY_CAPABILITY):
-            options["properties"].headers = publish.headers | {UNIQUE_EXPIRES_HEADER: publish.key_expires_ms}
-        elif publish.ttl_ms is not None:
-            options["properties"].expiration = str(publish.ttl_ms)
-    if publish.producer is not None and capabilities.get(SEQUENCE_HEADER):
-        publish.number = publish.number or publish.producer.next_number()
-        options["properties"].headers = {**(options["properties"].headers or {}), SEQUENCE_HEADER: publish.number}
+    watch, capabilities = watch_of(channel.connection), channel.sybline_capabilities
+    capabilities.refresh(lambda *values, **options: channel.queue_declare(*values, **options).method.message_count)
+    _add_headers(publish, properties, capabilities.known)
     try:
-        basic_publish(*values, **options)
+        basic_publish(**call, mandatory=mandatory)
         publish.number = ""
     except AMQPConnectionError:
         publish.may_have_copy |= not publish.number
         raise
     except AMQPChannelError as error:
         publish.number = ""  # A retry with the same number would only get this answer again.
+        if isinstance(error, NackError) and error.messages:
+            raise _ExplainedNackError(error.messages) from None
         if not isinstance(error, UnroutableError) or error.messages[0].method.reply_text != extensions.DUPLICATE_TEXT:
             raise
         publish.is_duplicate = not publish.may_have_copy
     finally:
         watch.on_response()
+
+
+def _add_headers(publish: _Publish, properties: Any, capabilities: Mapping[str, bool]) -> None:
+    headers = {**(properties.headers or {}), **publish.headers}
+    if publish.key_expires_ms is not None and capabilities.get(extensions.KEY_EXPIRY_CAPABILITY):
+        headers[UNIQUE_EXPIRES_HEADER] = publish.key_expires_ms
+    elif publish.ttl_ms is not None:
+        properties.expiration = str(publish.ttl_ms)
+    if publish.producer is not None and capabilities.get(SEQUENCE_HEADER):
+        headers[SEQUENCE_HEADER] = publish.number = publish.number or publish.producer.next_number()
+    properties.headers = headers or properties.headers

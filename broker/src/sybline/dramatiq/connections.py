@@ -11,7 +11,7 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
 
-from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.amqp_codec.extensions import NACK_REASONS_PROPERTY, PING_CAPABILITY
 from sybline.client import job_failover
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send
 
@@ -35,6 +35,7 @@ def connect(members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
             chosen.stack_timeout = CONNECT_S if send.connect_timeouts < job_failover.SPARE_CONNECTS else _LAST_CONNECT_S
         chosen.stack_timeout, chosen.connection_attempts = job_failover.shortest(chosen.stack_timeout, limit_s), 1
         chosen.client_properties = {**(chosen.client_properties or {}), PING_CAPABILITY: True}
+        chosen.client_properties[NACK_REASONS_PROPERTY] = True
         try:
             return open_with(chosen)
         except AMQPConnectorStackTimeout as error:
@@ -65,8 +66,8 @@ class ConnectionWatch:
         inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))
         inner.ioloop.call_later(job_failover.SENDER_TICK_S, self._tick)
 
-    def _set_blocked(self, is_blocked: bool, *_: Any) -> None:
-        self._watch.is_blocked = is_blocked
+    def _set_blocked(self, is_blocked: bool, _connection: Any, frame: Any) -> None:
+        self._watch.on_blocked(frame.method.reason if is_blocked else None)
 
     def on_response(self) -> None:
         """Note that the member has answered a publish."""

@@ -26,7 +26,7 @@ class JobNames:
         text = f"no task or actor is named {name!r}" + (f"; did you mean {similar[0]!r}?" if similar else ".")
         text += " If it is another application's, add it to `sybline_vhost.known_names`."
         packages = {each.partition(".")[0] for each in own} - {"celery"}
-        is_own = name.partition(".")[0] in packages if "." in name else bool(packages)
+        is_own = name.partition(".")[0] in packages if "." in name else bool(packages and similar)
         if full or (is_strict and is_own) or not allows_foreign:
             raise ValueError(text)
         if self.registries:

@@ -104,8 +104,8 @@ class VirtualHost:
             TimeoutError: That did not happen within `timeout` seconds. The text lists all jobs.
             ValueError: `count` is 0, and the application has no task or actor of this name.
         """
-        before = None
-        for poll in range(int(timeout / _POLL_S) + 2):  # A test may have frozen the clock.
+        before, polls = None, int(timeout / _POLL_S) + 2
+        for poll in range(polls):  # A test may have frozen the clock.
             # Queues are read one by one, so a single pass can miss a job that moves between them.
             if len(found := self._find_jobs(name, state)) == count == before:
                 if name is not None:
@@ -113,15 +113,20 @@ class VirtualHost:
                 return found
             before = len(found)
             if before != count and poll and poll % _POLLS_BEFORE_ROUTED == 0:
-                self._run_routed()
+                self._run_routed(name, state, count, is_late=poll > polls / 2)
             time.sleep(_POLL_S)
         listed = "".join(f"\n  {job}" for job in self.jobs()) or " none"
         raise TimeoutError(f"found {before} matching jobs instead of {count} after {timeout:g} s; all jobs:{listed}")
 
-    def _run_routed(self) -> None:
+    def _run_routed(self, name: str | None, state: str | None, count: int, *, is_late: bool) -> None:
         """Let idle workers take routed tasks. Unless a test waits in vain, it may expect those to stay queued."""
+        jobs = self.jobs()
+        awaited = [job for job in jobs if name in (None, job.name) and state in (None, job.state)]
+        filling = {job.queue for job in awaited if job.state == "waiting" and len(awaited) <= count}
+        if is_late and all(job.queue in filling or job.state == "failed" for job in jobs):
+            filling = set()  # Only its own jobs can still send the missing ones.
         for workers in self._workers:
-            workers.take_routed({job.queue for job in self.jobs() if job.state in ("waiting", "running")})
+            workers.take_routed({job.queue for job in jobs if job.state in ("waiting", "running")}, filling)
 
     def run_now(self, name: str | None = None) -> int:
         """Make the jobs due that wait for a countdown, a debounce or a retry, and return how many.

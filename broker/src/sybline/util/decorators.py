@@ -1,22 +1,29 @@
 """Finds out whether a decorated function gets its positional arguments where its signature says.
 
-A sender cannot call the function to see. So a wrapper must come from a known package, or its source must show it.
+A sender cannot call the function to see. So a wrapper must be a known one, or its source must show it.
 """
 
 import ast
 import inspect
+import re
 import textwrap
 from collections.abc import Mapping, Sequence
+from functools import partial
 from types import FunctionType
 from typing import Any, Final
 
-# Their wrappers keep the positions, through code that is compiled or too indirect to read.
-_KNOWN_PACKAGES: Final = frozenset(
-    (
-        *("asgiref", "asyncio", "concurrent", "contextlib", "functools", "celery", "dramatiq"),
-        *("ddtrace", "elasticapm", "newrelic", "opentelemetry", "prometheus_client", "sentry_sdk"),
-        *("backoff", "beartype", "cachetools", "pybreaker", "pydantic", "retry", "stamina", "tenacity"),
-    )
+# These keep the positions, through code that is compiled or too indirect to read. Each is a package, and a class or a
+# function that is the wrapper or defines it. Other code of the same package may add arguments, as `partial` does.
+_KNOWN_WRAPPERS: Final = re.compile(
+    r"""asgiref:(AsyncToSync|SyncToAsync) | asyncio:to_thread | concurrent:\w*Executor\.submit
+    | contextlib:(Async)?ContextDecorator | functools:(_lru_cache_wrapper|singledispatch)
+    | backoff:retry_(exception|predicate) | retry:retry | stamina:retry | tenacity:(Base|Async)?Retrying
+    | cachetools:(_\w*Wrapper|cached|_cache|_(condition|locked|unlocked|uncached)(_info)?) | pybreaker:CircuitBreaker
+    | pydantic:(update_wrapper_attributes|validate_arguments|validate_call|ValidateCallWrapper)
+    | ddtrace:Tracer\.wrap | elasticapm:(async_)?capture_span | newrelic:\w+(Task|Trace|Transaction)Wrapper
+    | opentelemetry:_AgnosticContextManager | prometheus_client:(Timer|ExceptionCounter|InprogressTracker)
+    | sentry_sdk:(create_span_decorator|monitor|start_child_span_decorator)""",
+    re.VERBOSE,
 )
 _DEPTH_MAX: Final = 4  # Of functions that hand the decorated one to each other.
 _UNREADABLE: Final = (AttributeError, OSError, SyntaxError, TypeError, ValueError)
@@ -48,9 +55,22 @@ def _package_of(function: Any) -> str:
     return module.partition(".")[0]
 
 
+def _is_known(function: Any) -> bool:
+    owner = function if isinstance(function, type) else type(function)
+    name = getattr(getattr(function, "__code__", None), "co_qualname", owner.__qualname__).split(".")
+    package = _package_of(function)
+    return any(_KNOWN_WRAPPERS.fullmatch(f"{package}:{'.'.join(name[:parts])}") for parts in (1, 2))
+
+
 def _passes_on(function: Any, target: Any, leading: Sequence[Any], *, is_packed: bool = False, depth: int = 0) -> bool:
     """Return whether `function(*leading, *args)` calls `target(*args)`. With `is_packed`, it gets `args` as a tuple."""
-    if _package_of(function) in _KNOWN_PACKAGES:
+    if isinstance(function, partial):
+        is_direct = function.func is target
+        leading = (*function.args, *leading)
+        return (
+            not leading if is_direct else _passes_on(function.func, target, leading, is_packed=is_packed, depth=depth)
+        )
+    if _is_known(function):
         return True
     try:
         function = function if inspect.isroutine(function) else function.__call__

@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.connections import as_kombu_error, close_in_time, new_send
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.pipeline import Pipeline, can_pipeline, serialize
+from sybline.celery.application.pipeline import Pipeline, can_pipeline, needs_own_channel, serialize
 from sybline.celery.application.task_headers import sent_chord
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.links import AmqpLink, link_of
@@ -63,7 +63,7 @@ class OpenBatch:
     def _can_pipeline(self, task: OutgoingTask) -> bool:
         if any(task.call.get(name) not in (None, self.producer) for name in ("producer", "publisher", "connection")):
             return False
-        return self._is_pipelined
+        return self._is_pipelined and not needs_own_channel(task)
 
     def _prepare(self, task: OutgoingTask) -> None:
         serialize(task)

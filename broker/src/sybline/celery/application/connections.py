@@ -9,11 +9,12 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import Any
 
+from amqp import spec
 from amqp.exceptions import AMQPError, RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import OperationalError
 from kombu.utils.url import parse_url
 
-from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.amqp_codec.extensions import NACK_REASONS_PROPERTY, PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client import job_failover
 from sybline.client.forks import release_descriptor
@@ -99,6 +100,7 @@ def _address(host: str | None, port: int | None) -> str:
 def _create_connection(chosen: Any, address: str, limit_s: float, **options: Any) -> Any:
     options["connect_timeout"] = shortest(options["connect_timeout"], limit_s)
     options["client_properties"] = {**(options.get("client_properties") or {}), PING_CAPABILITY: True}
+    options["client_properties"][NACK_REASONS_PROPERTY] = True
     connection = chosen(**options)
     connection.address, connection.process = address, os.getpid()
     return connection
@@ -133,6 +135,7 @@ class WatchedConnection(Extension):
     server_capabilities: dict[str, Any]
     sock: Any
     _loop_timer: Any = None
+    _alarm = ""
 
     @cached_property
     def watch(self) -> SilenceWatch:
@@ -140,13 +143,18 @@ class WatchedConnection(Extension):
         watch = SilenceWatch(self.address or self.host, self._inherited.send_heartbeat if has_pings else None)
 
         def set_blocked(is_blocked: bool, callback: Any, *reason: str) -> None:
-            watch.is_blocked = is_blocked
+            watch.on_blocked(self._alarm if is_blocked else None)
             if callback:
                 callback(*reason)
 
         self.on_blocked = partial(set_blocked, True, self.on_blocked)
         self.on_unblocked = partial(set_blocked, False, self.on_unblocked)
         return watch
+
+    def dispatch_method(self, method_sig: tuple[int, int], payload: bytes, content: Any) -> Any:
+        if method_sig == spec.Connection.Blocked:  # py-amqp drops the reason, which follows the ids and its length.
+            self._alarm = bytes(payload[5:]).decode(errors="replace")
+        return self._inherited.dispatch_method(method_sig, payload, content)
 
     @property
     def is_inherited(self) -> bool:

@@ -96,8 +96,9 @@ class OutgoingTask:
         """Return whether the task continues a job, and its application has left the retries of a send on."""
         return self.continued_request(app) is not None and bool(self.call.get("retry", app.conf.task_publish_retry))
 
-    def nack_error(self) -> Any:
-        return MessageNacked(f"the broker has rejected the task {self.name}; its queue may be full")
+    def nack_error(self, reason: str) -> Any:
+        text = f"the broker has rejected the task {self.name}; its queue may be full"
+        return MessageNacked(f"{text} ({reason})" if reason else text)
 
     def with_retries(self, producer: Any, attempt: Callable[[], Any]) -> Any:
         """Return a function that calls `attempt` as often as `Producer.publish` would, and reconnects in between."""

@@ -10,13 +10,15 @@ from kombu.exceptions import InconsistencyError, OperationalError
 from kombu.serialization import dumps
 from kombu.transport.pyamqp import Channel
 
-from sybline.amqp_codec.extensions import DUPLICATE_TEXT
+from sybline import limits
+from sybline.amqp_codec.extensions import DUPLICATE_TEXT, NACK_REASON_CODE
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.celery.application.connections import BlockedWriteError, WatchedConnection, write_in_time
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.task_headers import with_resend_key
 from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
 from sybline.celery.mixins import extend
+from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import avoid
 from sybline.client.job_producers import Producer, ProducerPool
 
@@ -30,9 +32,10 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        self.__dict__.pop("basic_publish", None)  # With `confirm_publish`, this is a variant that waits.
+        if connection.confirm_publish:  # py-amqp has set a variant that waits. Any other wrapper is a tracer's.
+            del self.basic_publish
         self.watch = connection.watch
-        self.has_numbers = bool(connection.server_capabilities.get(SEQUENCE_HEADER))
+        self.capabilities = Capabilities(connection.server_capabilities)
         self.task: OutgoingTask | None = None  # The one that kombu is publishing.
         self.on_return: Callable[..., object] | None = None  # That of its producer.
         self.published = 0
@@ -49,6 +52,13 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
     def open(self) -> None:
         self.is_counting = False  # py-amqp opens a channel again after an error, without confirms.
         super().open()
+
+    @property
+    def has_numbers(self) -> bool:
+        return bool(self.capabilities.known.get(SEQUENCE_HEADER))
+
+    def count_messages(self, queue: str, **options: Any) -> int:
+        return int(self.queue_declare(queue, **options).message_count)
 
     @property
     def is_usable(self) -> bool:
@@ -76,13 +86,18 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
 
     def _on_return(self, error: Any, exchange: str, key: str, message: Any) -> None:
         self.returned[message.properties.get("correlation_id")] = error.reply_text
-        if self.on_return is not None:
+        if self.on_return is not None and error.reply_code != NACK_REASON_CODE:
             self.on_return(error, exchange, key, message)
 
 
 def can_pipeline(connection: Any) -> bool:
     """Return whether a kombu connection uses `amqp://` with confirms."""
     return isinstance(link_of(connection), AmqpLink) and bool(connection.transport_options.get("confirm_publish", True))
+
+
+def needs_own_channel(task: OutgoingTask) -> bool:
+    """Return whether a task must stay on its caller's channel, which is the address of a direct reply."""
+    return bool(task.options.get("reply_to") == limits.DIRECT_REPLY_TO)
 
 
 def serialize(task: OutgoingTask) -> None:
@@ -184,7 +199,8 @@ class Pipeline:
                 if not self._is_own_timeout(error):
                     raise
                 # kombu does not retry this error, which would multiply the timeout.
-                text = f"the broker has confirmed no task for {self._timeout_s:g} seconds; it may have a resource alarm"
+                why = (self._channel and self._channel.watch.alarm) or "it may have a resource alarm"
+                text = f"the broker has confirmed no task for {self._timeout_s:g} seconds; {why}"
                 raise OperationalError(text) from error
 
         next(reversed(self._open.values())).with_retries(self._producer, attempt)()
@@ -244,6 +260,8 @@ class Pipeline:
             raise rejection
 
     def _write(self, channel: _ConfirmChannel, task: OutgoingTask) -> None:
+        if not (channel.has_numbers or channel.unconfirmed):
+            channel.capabilities.refresh(channel.count_messages)
         if not (channel.has_numbers and task.number):
             self._numbers = self._numbers or self._number_pool.acquire()
             task.may_have_copy |= task.state == "unconfirmed"
@@ -269,7 +287,7 @@ class Pipeline:
         task.on_rejected()
         self._has_refusals = True
         if not is_acked:
-            self._rejection = task.nack_error()
+            self._rejection = task.nack_error(returned)
         elif task.was_unroutable:
             self._rejection = InconsistencyError(NO_QUEUE_TEXT)
         else:

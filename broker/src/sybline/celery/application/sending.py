@@ -21,7 +21,7 @@ from sybline.celery.application import chords, connections, outboxes
 from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.pipeline import Pipeline, can_pipeline
+from sybline.celery.application.pipeline import Pipeline, can_pipeline, needs_own_channel
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import link_of
@@ -207,7 +207,7 @@ class _TaskProducer:
             batch.add(self._task, self._send_alone)
 
     def _send_alone(self) -> None:
-        if can_pipeline(self._producer.connection):
+        if can_pipeline(self._producer.connection) and not needs_own_channel(self._task):
             self._pipeline = self._pipeline or Pipeline(self._producer, self._app.amqp.sybline_producers)
             self._pipeline.send(self._task)
         else:

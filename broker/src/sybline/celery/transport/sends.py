@@ -20,6 +20,7 @@ from sybline.client.job_failover import current_send
 from sybline.client.loop_thread import supervisor
 from sybline.client.publish_stream import timed_out
 from sybline.client.resending import Resender
+from sybline.errors import name_alarm_limit
 from sybline.util.tasks import ignore
 
 
@@ -37,6 +38,8 @@ def supervised(client: BlockingBroker) -> Iterator[None]:
         if monotonic() >= probe_at_s:
             probe_at_s = monotonic() + limit_s
             client._loop.start(partial(_probe_all, client._async_broker._connection, limit_s * 2 / 3), ignore)
+        failure = client._async_broker._connection.status.last_failure
+        send.alarm = "" if (named := name_alarm_limit(failure)) == failure else named
         return min(send.remaining_s(), job_failover.SENDER_TICK_S)
 
     send.remaining_s()
