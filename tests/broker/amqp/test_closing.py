@@ -225,7 +225,8 @@ async def test_ending_a_session_closes_its_connection_and_releases_its_resources
     api.log.apply(getattr(commands, change)(api.admin, "ann", *password))
     close = await channel.receive()
     assert (ending(close), counts(member), counts(member, "own")) == (("connection", 320), (1, 0), None)
-    assert "session was ended" in close["reply_text"]
+    cause = {"EndSessions": "by an administrator", "SetPassword": "by a password change"}.get(change)
+    assert close["reply_text"] == f"CONNECTION_FORCED - the session was ended {cause or 'because its user was deleted'}"
 
 
 async def test_connection_session_stays_alive_while_its_member_renews_it(member: Amqp) -> None:

@@ -280,6 +280,8 @@ class AmqpConnection:
         if self._failure is not None or self.ended.done():
             return
         error = token_expired_error() if self._has_credential_expired else self.client.error(failure)
+        if self._has_session and (reason := self._context.machine().end_reason(self.client.login.consumer)):
+            error = AmqpError(ReplyCode.CONNECTION_FORCED, reason)  # Any other failure only follows from that.
         self._failure = methods.ConnectionClose(error.code, error.text, *class_and_method_ids(method_ids))
         self._context.errors[error.code] += 1
         # Anyone can cause an error before the login, and must not be able to fill the log with it.

@@ -70,7 +70,7 @@ async def get_connection(request: ManagementRequest) -> Response:
 async def close_connection(request: ManagementRequest) -> Response:
     """End the session of a connection, which makes its member close it."""
     session, shown = await _find_connection_in_path(request)
-    await request.accounts.end_sessions(request.call, shown["user"], session)
+    await request.accounts.end_sessions(request.call, shown["user"], session, _read_reason(request))
     return respond_to_change()
 
 
@@ -81,8 +81,13 @@ async def close_connections_of_user(request: ManagementRequest) -> Response:
         await request.authorize(Action.DELETE_USER)
     await request.catch_up()
     for session in request.machine.connections(user):
-        await request.accounts.end_sessions(request.new_call(), user, session)
+        await request.accounts.end_sessions(request.new_call(), user, session, _read_reason(request))
     return respond_to_change()
+
+
+def _read_reason(request: ManagementRequest) -> str:
+    """Return the header `X-Reason`. Clients send UTF-8, which Starlette has decoded as Latin-1."""
+    return request.http.headers.get("x-reason", "").encode("latin-1").decode(errors="replace")
 
 
 def _connection_name(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> str:

@@ -1,6 +1,7 @@
 """User and role changes shared by the adapters. Each validates, checks the permission, and proposes a command."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error, unknown_user_error
@@ -12,12 +13,15 @@ from sybline.service.validation import (
     check_role_name,
     check_user_name,
 )
-from sybline.state_machine import commands
+from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
 from sybline.state_machine.commands import PasswordHash, Permission
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
+from sybline.util.text import cut_to_bytes
+
+_REASON_BYTES_MAX: Final = 255  # AMQP cannot send more.
 
 
 class AccountOperations:
@@ -68,12 +72,17 @@ class AccountOperations:
         check_metadata_size(tags, what="tags", field="tags")
         await self.change_user(call, commands.SetUserTags(call.caller, name, tuple(tags)), Action.ASSIGN_ROLE)
 
-    async def end_sessions(self, call: Call, name: str, session: bytes = b"") -> int:
-        """End one session of a user, or all but the caller's own, and return how many have ended (S-11)."""
+    async def end_sessions(self, call: Call, name: str, session: bytes = b"", reason: str = "") -> int:
+        """End one session of a user, or all but the caller's own, and return how many have ended (S-11).
+
+        The clients of connections get the `reason`, unless the cluster is too old to carry it.
+        """
         check_account_name(name)
         if name != call.caller.account:
             await self._gate.authorize(call, Action.DELETE_USER)
-        reply = await self._gate.execute(call, commands.EndSessions(call.caller, name, session))
+        is_carried = self._gate.state_version >= versions.CLOSE_REASONS
+        reason = cut_to_bytes(reason, _REASON_BYTES_MAX) if is_carried else ""
+        reply = await self._gate.execute(call, commands.EndSessions(call.caller, name, session, reason))
         assert isinstance(reply, Moved)
         return reply.count
 

@@ -154,6 +154,7 @@ KEY_EXPIRY: Final = 10  # A waiting message can free its unique key at a time, a
 NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so that a resent one is stored once (T-15).
 
 # --- release 0.11.0 ---
+CLOSE_REASONS: Final = 11  # An administrator can say why a connection is closed (S-11).
 
 
 def unsupported_version_message(version: int) -> str:

@@ -73,12 +73,6 @@ def token_expired_error() -> AmqpError:
     return AmqpError(ReplyCode.CONNECTION_FORCED, "the token or certificate has expired; connect with a new one")
 
 
-def session_ended_error() -> AmqpError:
-    """Return the error of a connection whose session is gone (S-13)."""
-    text = "the session was ended by an administrator or a password change, or this member could not renew it"
-    return AmqpError(ReplyCode.CONNECTION_FORCED, text)
-
-
 @contextmanager
 def translate_argument_errors(subject: str) -> Iterator[None]:
     """Convert the ValueError of an invalid `x-` argument to PRECONDITION_FAILED."""
@@ -108,7 +102,7 @@ def _rejection_error(rejected: Rejected, virtual_host: str) -> AmqpError:
     subject = f"{quote(rejected.subject)} in vhost {quote(virtual_host)}"
     match rejected.reason:
         case Reason.UNAUTHENTICATED:
-            return session_ended_error()
+            return AmqpError(ReplyCode.CONNECTION_FORCED, "the session was ended")
         case Reason.VHOST_NOT_FOUND:
             return AmqpError(ReplyCode.CONNECTION_FORCED, f"vhost {quote(virtual_host)} was deleted")
         case Reason.QUEUE_NOT_FOUND | Reason.BIND_QUEUE_NOT_FOUND:

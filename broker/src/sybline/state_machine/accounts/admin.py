@@ -106,7 +106,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
-        login.end_user_sessions(state, user.name)
+        login.end_user_sessions(state, user.name, login.EndReason.USER_DELETED)
         state.outside.forget_user(user.name)
         state.accounts.remove_user(user)
         state.ownership.release_user(user.name)
@@ -139,7 +139,7 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
 
     def change() -> AnyReply:
         state.accounts.set_password(user, command.password, meta.index)
-        login.end_user_sessions(state, user.name, spared=caller.consumer)
+        login.end_user_sessions(state, user.name, login.EndReason.PASSWORD, spared=caller.consumer)
         _record_operation(state, caller, operation)
         return Done()
 
@@ -187,7 +187,7 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
             state.accounts.replace_hash(user, command.password, meta.index)
         else:
             state.accounts.set_password(user, command.password, meta.index)
-            login.end_user_sessions(state, user.name)
+            login.end_user_sessions(state, user.name, login.EndReason.PASSWORD)
         return Done()
 
     return change

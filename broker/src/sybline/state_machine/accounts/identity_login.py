@@ -59,7 +59,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
 
     def change() -> AnyReply:
         now_ms, verified = state.now_ms, command.login
-        login.end_sessions(state, ended)
+        login.end_sessions(state, ended, login.EndReason.EVICTED)
         session = resumed or sessions.open(user.name, command.consumer, command.connection, vhost=command.vhost)
         if resumed is None and command.connection is not None:
             subscriptions.renew_process_lease(state, command.consumer[-PROCESS_BYTES:])
@@ -137,10 +137,12 @@ def bind_identities(state: State, user: User, identities: tuple[ClientIdentity, 
     both = dict.fromkeys((*user.identities, *identities))
     if changed := [each for each in both if (each in identities) != (each in user.identities)]:
         state.accounts.set_identities(user, identities)
-        login.end_sessions(state, [session for each in changed for session in state.sessions.of_identity(each)])
+        ended = [session for each in changed for session in state.sessions.of_identity(each)]
+        login.end_sessions(state, ended, login.EndReason.IDENTITY)
 
 
 def end_identity_sessions_if_disabled(state: State, user: User) -> None:
     """End a user's JWT and certificate sessions if the user has the DENY role (J-5)."""
     if DENY in user.roles:
-        login.end_sessions(state, [each for each in state.sessions.of_user(user.name) if each.login is not None])
+        ended = [each for each in state.sessions.of_user(user.name) if each.login is not None]
+        login.end_sessions(state, ended, login.EndReason.USER_DISABLED)

@@ -11,7 +11,7 @@ The session of a streaming consumer is also created with its first lease, so an 
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
-from sybline.state_machine.accounts.login import check_session_limits, choose_sessions_to_evict, end_sessions
+from sybline.state_machine.accounts.login import EndReason, check_session_limits, choose_sessions_to_evict, end_sessions
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeConsumer
 from sybline.state_machine.meta import Decision, Meta
@@ -79,7 +79,7 @@ def _with_new_session(state: State, caller: Caller, login: Caller, decided: Deci
         return rejected
 
     def change() -> AnyReply:
-        end_sessions(state, evicted)
+        end_sessions(state, evicted, EndReason.EVICTED)
         state.sessions.mark_used(login.consumer, state.now_ms)
         parent = sessions.get(login.consumer)
         if parent is not None and parent.login is not None:  # It ends with that session, which may be renewed (J-3).

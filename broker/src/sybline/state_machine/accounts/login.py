@@ -1,6 +1,7 @@
 """The session lifecycle: login, resume, logout and expiry (S-1, S-4 to S-9)."""
 
 from collections.abc import Iterable
+from enum import StrEnum
 from heapq import nsmallest
 from itertools import chain
 from typing import Final
@@ -34,6 +35,19 @@ _ENDED_AT_ONCE_MAX: Final = 1_000
 _EVICTED_SHARE: Final = 100  # One session in this many is evicted at once, so that few logins pay for the scan.
 
 
+class EndReason(StrEnum):
+    """Why a session was ended, in the words that the client of a connection gets."""
+
+    ADMINISTRATOR = "the session was ended by an administrator"
+    PASSWORD = "the session was ended by a password change"  # noqa: S105 - no password
+    USER_DELETED = "the session was ended because its user was deleted"
+    USER_DISABLED = "the session was ended because its user was disabled"
+    IDENTITY = "the session was ended because the identities of its user have changed"
+    RESTORE = "the session was ended by a restore from a backup"
+    EVICTED = "the session was ended to make room for a new one"
+    NOT_RENEWED = "the session was ended because this member could not renew it"
+
+
 def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decision:
     """Handle a login, which opens a session or adds a token to the session that it resumes (S-1, S-6 to S-8)."""
     user = state.accounts.user(command.username)
@@ -52,7 +66,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
     def change() -> AnyReply:
         sessions, now_ms = state.sessions, state.now_ms
-        end_sessions(state, evicted)
+        end_sessions(state, evicted, EndReason.EVICTED)
         expires_ms = now_ms + command.token_ms
         if resumed is None:
             session = sessions.open(command.username, command.consumer, command.connection, vhost=command.vhost)
@@ -196,7 +210,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
             _record_revocation(state, command.username, consumer)
         if not (command.consumer or is_subject):
             state.outside.revoke_user_sessions(command.username, state.now_ms, spared=caller.consumer)
-        end_sessions(state, ended)
+        end_sessions(state, ended, command.reason or EndReason.ADMINISTRATOR)
         return Moved(len(ended))
 
     return change
@@ -219,21 +233,22 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
     return change
 
 
-def end_user_sessions(state: State, user: str, *, spared: bytes = b"") -> None:
+def end_user_sessions(state: State, user: str, reason: str, *, spared: bytes = b"") -> None:
     """End all of a user's sessions except `spared`, including those in the external session store (Redis)."""
     if state.version >= versions.EXTERNAL_SESSIONS:
         state.outside.revoke_user_sessions(user, state.now_ms, spared=spared)
-    end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared))
+    end_sessions(state, (session for session in state.sessions.of_user(user) if session.consumer != spared), reason)
 
 
-def end_sessions(state: State, ended: Iterable[Session], *, counted: bool = False) -> None:
+def end_sessions(state: State, ended: Iterable[Session], reason: str = "", *, counted: bool = False) -> None:
     """End sessions and their child sessions, and requeue their unacked messages (S-5).
 
     Later Tick commands requeue the messages over the per-command limit. With `counted`, the messages that are requeued
-    now count as failed deliveries.
+    now count as failed deliveries. The client of a connection gets the `reason`.
     """
     left = limits.MOVES_PER_COMMAND_MAX
     for number, session in enumerate(ended):
+        state.sessions.note_end_reason(session, reason)
         # Ticks remove the others, which nobody can use.
         if number >= _ENDED_AT_ONCE_MAX and state.version >= versions.DEFERRED_SESSION_CLEANUP:
             _revoke(state, session)
@@ -264,7 +279,8 @@ def end_expired_connections(state: State) -> None:
         ended.append(session)
         owned = len(state.connection_queues.get(session.consumer, ()))
         left -= max(1, owned + len(state.sessions.children_of(session.consumer)))
-    end_sessions(state, ended, counted=True)  # Like the leases of their consumers, which expire at the same time (T-5).
+    # They count like the leases of their consumers, which expire at the same time (T-5).
+    end_sessions(state, ended, EndReason.NOT_RENEWED, counted=True)
 
 
 def expire_sessions(state: State, now_ms: int, budget: int) -> int:

@@ -17,8 +17,8 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
 
     def change() -> AnyReply:
         for user in state.accounts:
-            login.end_user_sessions(state, user.name)
-        login.end_sessions(state, [each for each in state.sessions if each.login is not None])
+            login.end_user_sessions(state, user.name, login.EndReason.RESTORE)
+        login.end_sessions(state, [each for each in state.sessions if each.login is not None], login.EndReason.RESTORE)
         if command.password is not None and state.accounts.is_bootstrapped:
             _make_administrator(state, command.username, command.password, meta.index)
         if state.version >= versions.DISABLED_AFTER_RESTORE:
@@ -51,6 +51,7 @@ def _make_administrator(state: State, name: str, password: PasswordHash, epoch: 
         accounts.set_identities(user, ())
     elif len(accounts) < limits.USERS_MAX:
         user = accounts.add_user(name, password, epoch, state.version)
-        login.end_user_sessions(state, name)  # Redis may still have sessions of a deleted user with this name.
+        # Redis may still have sessions of a deleted user with this name.
+        login.end_user_sessions(state, name, login.EndReason.RESTORE)
     if user is not None and roles.ROOT not in user.roles and len(user.roles) < limits.ROLES_PER_USER_MAX:
         accounts.assign_role(user, root)

@@ -5,7 +5,7 @@ nothing through timing.
 """
 
 from array import array
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import islice
@@ -27,6 +27,7 @@ _Key = TypeVar("_Key", str, bytes, ClientIdentity)
 _NEVER_MS: Final = 2**64
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
+_END_REASONS_MAX: Final = 10_000  # A connection reads its own within seconds.
 
 
 class WorkerLink(Stored, frozen=True):
@@ -129,6 +130,7 @@ class Sessions:
         "_dues",
         "_rows",
         "connection_counts",
+        "end_reasons",
         "get",
         "reserved_workers",
     )
@@ -148,6 +150,8 @@ class Sessions:
         self._children: dict[bytes, dict[bytes, Session]] = {}  # The sessions of their consumers, by connection.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
         self.connection_counts = Counter[int]()  # By virtual host.
+        # Why the latest connections have ended, for their clients. No rule reads it, so it is not stored.
+        self.end_reasons: OrderedDict[bytes, str] = OrderedDict()
 
     # --- queries ---
     def __len__(self) -> int:
@@ -268,6 +272,13 @@ class Sessions:
         self.schedule_expiry_check(session, 0)
         self._forget_tokens(session)
         session.live_until_ms = 0
+
+    def note_end_reason(self, session: Session, reason: str) -> None:
+        """Remember why the session of a connection is about to be revoked."""
+        if session.connection is not None and session.tokens:
+            self.end_reasons[session.consumer] = reason
+            if len(self.end_reasons) > _END_REASONS_MAX:
+                self.end_reasons.popitem(last=False)
 
     def _forget_tokens(self, session: Session) -> None:
         for token_hash in session.tokens:

@@ -47,8 +47,9 @@ class EndSessions(Command, frozen=True, tag=50):
     caller: Caller
     username: str
     consumer: bytes = b""  # empty: all
+    reason: str = ""  # For the clients of connections.
     since = 2
-    fields_since: ClassVar = {"consumer": 2}
+    fields_since: ClassVar = {"consumer": 2, "reason": versions.CLOSE_REASONS}
 
 
 class RenewSession(Command, frozen=True, tag=51):

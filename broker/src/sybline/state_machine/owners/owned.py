@@ -196,7 +196,7 @@ def _set_password(state: State, meta: Meta, user: User, command: ApplyUser) -> N
 def _enable_restored_user(state: State, user: User) -> None:
     """Enable a restored user, and end the sessions that were opened with the password of the backup (M-6)."""
     state.ownership.clear_disabled_by_restore(user.name)
-    login.end_user_sessions(state, user.name)
+    login.end_user_sessions(state, user.name, login.EndReason.RESTORE)
     if roles.DENY in user.roles:
         state.accounts.unassign_role(user, user.roles[roles.DENY], DEFAULT_VHOST, state.version)
 

@@ -137,6 +137,10 @@ class AccountReads:
         """Like `has_session`, but return None on success and the rejection otherwise."""
         return access.authenticate(self._state, caller)
 
+    def end_reason(self, session: bytes) -> str:
+        """Return why the session of a connection has just been ended, or "" if this member does not know."""
+        return self._state.sessions.end_reasons.get(session, "")
+
     def has_tag(self, user: str, tag: str) -> bool:
         """Return whether a user exists, and has a tag that is in effect."""
         accounts = self._state.accounts
