@@ -210,7 +210,7 @@ class Messages:
                 message.suspects_max = 0
             elif message.lost_ms is not None and message.suspects_max != 0:
                 message.suspects_max = max(1, (message.suspects_max or len(held)) // 10)
-            message.lost_ms = self.now_ms
+            message.lost_ms, queue.acked_suspects = self.now_ms, 0
             if was_alone:
                 self.fail(queue, message, by_client=False)
             else:

@@ -335,6 +335,7 @@ class Model(Messages):
             if not getattr(command, "is_final", False):
                 queue.settled_ms[consumer, type(command), message.id] = self.now_ms
             if isinstance(command, c.Ack):
+                queue.acked_suspects += message.suspects_max is not None and not queue.takes_turns
                 queue.leave(message)
             elif isinstance(command, c.Reject):
                 self.dead_letter(queue, message, "discarded")

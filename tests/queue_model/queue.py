@@ -31,6 +31,7 @@ class Queue(Flow):
     published_ms: dict[str, int] = field(default_factory=dict)  # Of the keys that `unique_for_ms` takes.
     taken_until_ms: dict[str, int] = field(default_factory=dict)  # Of those whose messages had their own time.
     duplicates: int = 0
+    acked_suspects: int = 0  # Since the last loss (N-14).
     schedule: Schedule | None = None
     settled_ms: dict[tuple[bytes, type, int | None], int] = field(default_factory=dict)  # For retries (G-4).
     lease_checks_ms: dict[bytes, int] = field(default_factory=dict)  # When a tick looks at each consumer's leases.

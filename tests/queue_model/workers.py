@@ -36,7 +36,14 @@ class Worker:
         if message.suspects_max is None or not queue.isolates or self.is_unlimited:
             return True
         on_probation = [each for each in self.held if each not in self.survived(now_ms)]
-        limits = [each.suspects_max for each in (*on_probation, message) if each.suspects_max is not None]
+        acked = {
+            id(each): other.acked_suspects for other in self.queues.values() for each in other.held_by(self.consumer)
+        }
+        limits = [  # N-14
+            each.suspects_max and max(each.suspects_max, 10 * acked.get(id(each), queue.acked_suspects))
+            for each in (*on_probation, message)
+            if each.suspects_max is not None
+        ]
         return not self.held or len(limits) <= min(limits)
 
     def is_drained_for(self, message: Message, now_ms: int) -> bool:

@@ -79,6 +79,37 @@ def test_suspects_wait_only_under_an_attempt_limit_and_are_overtaken_only_with_t
     assert [lose(log, 3) for _ in range(3)] == [jobs[:3], jobs[:3], [jobs[at] for at in places]]
 
 
+def flush_batches(log, prefetch):
+    """Ack all that a new worker gets in one batch, until the queue is empty. Return the sizes."""
+    worker, batches = start(log), []
+    while held := fill(log, worker, prefetch):
+        log.settle(worker, "q", held)
+        batches.append(len(held))
+    return batches
+
+
+@pytest.mark.parametrize("resets", [2, 3, 6])
+@pytest.mark.parametrize("prefetch", [5, 50, 1_000])
+def test_batching_consumer_has_its_full_prefetch_by_the_fourth_flush_after_resets(prefetch, resets):
+    log = Script(versions.KNOWN)
+    log.queue("q", attempts=20, dlq=True)
+    log.publish("q", 5 * prefetch)
+    for _ in range(resets):
+        lose(log, prefetch)
+    batches = flush_batches(log, prefetch)
+    assert (set(batches[3:-1]), sum(batches)) == ({prefetch}, 5 * prefetch)
+
+
+def test_acks_raise_the_limit_of_suspects_until_the_next_loss_also_across_a_restart():
+    log = ReplicatedScript()
+    log.queue("q", dlq=True)
+    log.publish("q", 100)
+    assert [len(lose(log, 30)) for _ in range(2)] == [30, 30]
+    log.settle(worker := start(log), "q", fill(log, worker, 1))
+    assert len(lose(log, 30)) == 10
+    assert flush_batches(log, 30)[:3] == [1, 10, 30]
+
+
 def isolate(log, **marks):
     """Publish a job, and let it lose three workers that each have another job too. It must then run alone."""
     log.queue("other", dlq=True)

@@ -2,7 +2,7 @@
 
 from sybline.state_machine import commands as c
 from sybline.state_machine.replies import Rejected
-from tests.broker.state_machine.releases.script import before
+from tests.broker.state_machine.releases.script import before, upgrading_to
 
 
 @before("KEY_EXPIRY")
@@ -63,3 +63,17 @@ def replacement_needs_the_permission_to_purge(log):
     log.root = log.user("ann", "worker")
     log.send("q", headers={"x-deduplication-header": "k", "x-unique-replace": True})
     assert log.ids("q") == []
+
+
+@upgrading_to("HELD_JOBS")
+def upgrade_forgets_the_suspects(log):
+    log.queue("q", dlq=True)
+    log.publish("q", 2)
+    for name in "ab":
+        worker = log.session(name)
+        log.fetch(worker, "q")
+        log.fetch(worker, "q")
+        log.do(c.CloseSession(worker, is_broken=True))
+    log.do(c.RaiseVersion(10))
+    assert log.fetch(log.root, "q")
+    assert log.fetch(log.root, "q")

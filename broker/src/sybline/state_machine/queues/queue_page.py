@@ -101,6 +101,7 @@ class QueuePage(Stored, frozen=True):
     suspects: tuple[_PageNumbers, ...] = ()
     job_limits: JobLimits | None = None
     orphans: tuple[Orphan, ...] = ()
+    acked_suspects: int = 0
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -124,6 +125,7 @@ class QueuePage(Stored, frozen=True):
         "has_job_defaults": versions.JOB_DEFAULTS,
         "job_limits": versions.JOB_LIMITS,
         "orphans": versions.ORPHANS,
+        "acked_suspects": versions.GROWING_ALLOWANCE,
     }
 
 
@@ -188,6 +190,7 @@ class PagedQueue(Queue):
             suspects=tuple(each.add_to_checkpoint(capture) for each in self.suspects.stored_tables)
             if self.suspects
             else (),
+            acked_suspects=0 if self.suspects is None else self.suspects.acked,
             error_trimming=None if self.errors is None else self.errors.trimming,
             unique=None if self.unique is None else self.unique.add_to_checkpoint(capture),
             unique_rules=() if self.unique is None else self.unique.add_rules_to_checkpoint(capture),
@@ -262,7 +265,7 @@ class PagedQueue(Queue):
         """Load the tables, and note their pages, which a checkpoint keeps while nothing changes."""
         columns = [*saved.marked, *saved.errors, *saved.suspects, saved.schedules]
         if saved.suspects:
-            self.suspects = Suspects(self)
+            self.suspects = Suspects(self, saved.acked_suspects)
             for table, pages in zip(self.suspects.tables, saved.suspects, strict=False):
                 table.load_pages(pages, reader)
         if saved.schedules:
@@ -346,6 +349,7 @@ def dump_queue(queue: Queue, expand: Expand = expand_rows) -> tuple[object, ...]
         *(() if queue.errors is None else queue.errors.dump(expand)),
         *((expand(queue.schedules),) if queue.schedules else ()),
         *(map(expand, queue.suspects.stored_tables) if queue.suspects else ()),
+        *((queue.suspects.acked,) if queue.suspects and queue.suspects.acked else ()),
         *(() if queue.unique is None else queue.unique.dump(expand)),
         *(() if queue.group_limits is None else queue.group_limits.dump(expand)),
     )

@@ -46,6 +46,14 @@ def remove(
         messages = which.count
         queue.account_for_removed(which.key, messages, which.size_bytes)
         if side_tables.read_slots(queue) != side_tables.NO_TABLES:
+            # With turns, later messages pass the suspects and fill a worker's prefetch anyway.
+            if (
+                reason == ACKED
+                and queue.suspects
+                and queue.turns is None
+                and state.version >= versions.GROWING_ALLOWANCE
+            ):
+                queue.suspects.note_ack(which)
             side_tables.on_remove(queue, which.key, which.key + messages)
     counters = queue.counters
     if reason == ACKED:

@@ -45,7 +45,7 @@ def ensure_suspects(queue: Queue) -> Suspects:
 def note_loss(state: State, queue: Queue, span: MessageRange, together: int, *, was_alone: bool) -> None:
     """Narrow down leased messages of a lost consumer that ran `together` in all. One loss is ordinary, and is free."""
     suspects, running = ensure_suspects(queue), workers.read_running(state, queue, span.key)
-    limit, probation_ms = running.limit, suspects.probation_ms(span.key)
+    limit, probation_ms = suspects.limit_of(span.key), suspects.probation_ms(span.key)
     if limit == ALONE and running.is_survived:  # It may be a poison message that kills slowly.
         probation_ms = min(2 * running.age_ms, _PROBATION_GROWTH_MAX * probation_ms)
     if limit is None:
@@ -118,7 +118,7 @@ class SuspectAllowance:
         """`login` is the client's session, if the consumer has none yet."""
         assert queue.suspects is not None
         self._state, self._queue = state, queue
-        self._limit_of, self._lost_at_ms = queue.suspects.limit_of, queue.suspects.lost_at_ms
+        self._limit_of, self._lost_at_ms = queue.suspects.allowance_of, queue.suspects.lost_at_ms
         self._leases = workers.list_leases(state, workers.list_sessions(state, consumer, login))
         self._has_taken = self._is_unlimited = False
         self._passes_left = PASSED_MAX

@@ -73,7 +73,7 @@ def read_running(state: State, queue: Queue, key: int) -> Running:
     span, suspects = queue.leased.at(key), queue.suspects
     assert span is not None
     age_ms = state.now_ms - max(span.since_ms, suspects.etas_ms.get(key, 0) if suspects else 0)
-    limit, probation_ms = (suspects.limit_of(key), suspects.probation_ms(key)) if suspects else (None, PROBATION_MS)
+    limit, probation_ms = (suspects.allowance_of(key), suspects.probation_ms(key)) if suspects else (None, PROBATION_MS)
     return Running(span.count, age_ms, limit, age_ms >= probation_ms and state.version >= versions.PROBATION)
 
 

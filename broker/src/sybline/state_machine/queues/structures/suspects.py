@@ -9,20 +9,32 @@ from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSe
 
 ALONE: Final = 0  # The limit of a suspect whose worker may have no other message at all.
 PROBATION_MS: Final = 10_000  # A worker that survives a suspect for this long is no longer restricted by it.
+_ALLOWED_PER_ACK: Final = 10
 
 
 class Suspects:
     """By sort key. Neighbours in any list of the queue that share a range also share their row here."""
 
-    __slots__ = ("_etas_ms", "held", "limited", "lost_once")
+    __slots__ = ("_acked", "_etas_ms", "held", "limited", "lost_once")
 
-    def __init__(self, owner: Paged) -> None:
+    def __init__(self, owner: Paged, acked: int = 0) -> None:
         """Start empty. `owner`'s checkpoint page references this object's pages."""
         self.lost_once = RangeSet(owner)
         # `failures` has the number of suspects that a worker may have with this one, `deadline_ms` a longer probation.
         self.limited = RangeSet(owner)
         self.held = RangeSet(owner)  # Leased jobs that cannot be suspected before their ETA, which is `deadline_ms`.
         self._etas_ms: dict[int, int] | None = None
+        self._acked = acked
+
+    @property
+    def acked(self) -> int:
+        """The number of suspects that were acked since the last loss, as long as others remain."""
+        return self._acked if self.limited.messages else 0
+
+    def note_ack(self, span: MessageRange) -> None:
+        """Count acked messages if they are suspects."""
+        if self.limited.at(span.key) is not None:
+            self._acked += span.count
 
     @property
     def tables(self) -> tuple[RangeSet, ...]:
@@ -40,6 +52,11 @@ class Suspects:
         """Return the limit of a suspect, or None for another message."""
         row = self.limited.at(key)
         return None if row is None else row.failures
+
+    def allowance_of(self, key: int) -> int | None:
+        """Like `limit_of`, but raised by the acks of other suspects, unless it must run alone (N-14)."""
+        limit = self.limit_of(key)
+        return limit and max(limit, _ALLOWED_PER_ACK * self._acked)
 
     def lost_at_ms(self, key: int) -> int:
         """Return when a suspect last lost its worker."""
@@ -61,6 +78,7 @@ class Suspects:
 
     def put(self, span: MessageRange, limit: int | None, now_ms: int, probation_ms: int) -> None:
         """Note a loss of messages, and their new limit unless it is their first."""
+        self._acked = 0
         self.forget(span.key, span.end)
         longer_ms = 0 if probation_ms == PROBATION_MS else probation_ms
         row = MessageRange(span.key, span.count, 0, 0, limit or 0, deadline_ms=longer_ms, since_ms=now_ms)
