@@ -1,8 +1,11 @@
 """The consumer timeout of docs/consuming.md, for every protocol and every place that sets it."""
 
+import time
+
 import pytest
 
 import sybline
+import sybline.testing
 from sybline import Broker, limits
 from sybline.delivery import consumer as delivery
 from sybline.delivery import consumers
@@ -126,6 +129,55 @@ async def test_consumers_with_the_default_timeout_add_nothing_to_a_renewal(api, 
         monkeypatch.setattr(member, "_submit_staggered_renewals", renewals.extend)
         member._renew_leases()
         assert [timeout_ms for each in renewals for _, timeout_ms in each.timeouts_ms] == [90_000]
+
+
+@pytest.mark.parametrize("is_own", [False, True], ids=["queue", "consumer"])
+async def test_prefetched_messages_are_skipped_after_the_timeout_and_free_their_credit(
+    api, broker, monkeypatch, is_own
+):
+    await broker.create_queue("q", consumer_timeout_ms=None if is_own else "5s")
+    await broker.publish_many("q", [b"1", b"2", b"3"])
+    async with broker.consume("q", prefetch=3, consumer_timeout=5 if is_own else None) as slow:
+        await anext(slow)
+        await wait_for(lambda: len(slow.subscription.messages) == 2, what="the prefetch")
+        api.log.advance(6)
+        for module in ("consumer", "subscription"):
+            monkeypatch.setattr(f"sybline.client.{module}.monotonic", lambda: time.monotonic() + 6)
+        async with broker.consume("q", prefetch=3) as other:
+            for _ in range(3):
+                await (await anext(other)).ack()
+        await broker.publish_many("q", [b"4", b"5"])
+        assert [(await anext(slow)).body for _ in range(2)] == [b"4", b"5"]
+
+
+async def test_only_the_latest_delivery_is_handed_out_and_none_of_an_acked_message(api, broker: Broker):
+    await broker.create_queue("q", consumer_timeout_ms="5s")
+    await broker.publish_many("q", [b"1", b"2"])
+    async with broker.consume("q", prefetch=9) as consumer:
+        running = await anext(consumer)
+        api.log.advance(6)
+        await wait_for(lambda: len(consumer.subscription.messages) == 3, what="the redeliveries")
+        await running.ack()
+        message = await anext(consumer)
+        assert (message.body, message.deliveries) == (b"2", 2)
+        await message.ack()
+        assert not consumer.subscription.messages
+    assert (await broker.queue_info("q")).ready == leased(api) == 0
+
+
+@pytest.mark.slow
+def test_blocking_consumer_skips_prefetched_messages_after_the_timeout():
+    with sybline.testing.broker().blocking() as broker:
+        broker.create_queue("q", consumer_timeout_ms="1s")
+        broker.publish_many("q", [b"1", b"2"])
+        with broker.consume("q", prefetch=2) as slow:
+            slow.receive()
+            with broker.consume("q", prefetch=2) as other:
+                for _ in range(2):
+                    other.receive().ack(wait=True)
+            broker.publish("q", b"3")
+            time.sleep(0.2)  # The client counts from the delivery, which follows the start of the lease.
+            assert slow.receive().body == b"3"
 
 
 async def test_invalid_timeouts_are_rejected(broker: Broker):

@@ -228,7 +228,9 @@ class BlockingConsumer:
                     return None
                 continue
             if isinstance(message, Message):
-                if not (message.is_lost or self._is_stopped):
+                if message._has_lease_ended(time.monotonic()):
+                    self._loop.call(message._discard)
+                elif not self._is_stopped:
                     return BlockingMessage(self._loop, message, self)
                 continue
             self._messages.put(message)  # Other threads must see the end too.

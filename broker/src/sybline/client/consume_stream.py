@@ -7,6 +7,7 @@ When an RPC breaks, its state is kept until the consumer resumes on a new RPC, w
 """
 
 import asyncio
+import math
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -93,6 +94,9 @@ class ConsumeStream:
         # Resuming:
         self.session = b""  # It is empty if the stream cannot be resumed.
         self.held: set[int] = set()  # The messages whose acks are not sent yet.
+        self.own_timeout_ms = 0  # Members before 0.11.0 report no consumer timeout, so only this one is known.
+        self.lease_s = math.inf  # The effective consumer timeout.
+        self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
         self.failures: NackedOffsets | None = None  # Those of a named reader.
         self.is_suspended = False  # Its RPC has ended, and it is not known yet which messages it keeps.
         self.is_paused = False  # It sends nothing while a resume is in flight.
@@ -218,6 +222,7 @@ class ConsumeStream:
         if self.failures is None and len(moved) < len(kept):  # A silent member has delivered a nacked one again.
             successor.is_ending.set()  # The next resume requeues it.
         successor.has_groups = self.has_groups
+        successor.redelivered = {id_: count for id_, count in self.redelivered.items() if id_ in kept}
         self._moved, self.successor = moved, successor
         self._notify_progress()
 
@@ -240,6 +245,19 @@ class ConsumeStream:
                 stream.unacked, stream.granted = stream.unacked + 1, stream.granted + 1
             stream._inherited.discard(id_)
         return stream
+
+    def discard_expired(self, id_: int, deliveries: int) -> None:
+        """Forget a prefetched message whose lease has ended, and resume, which frees its credit.
+
+        A nack would free that too, but could count as a failed attempt of the message's next delivery.
+        """
+        if self.redelivered.get(id_, 0) <= deliveries:
+            self.held.discard(id_)
+        if not (self.is_over or self.is_ending.is_set()):
+            log.warning(
+                "queue %r: skipping prefetched messages whose leases have ended; lower the prefetch", self.queue
+            )
+            self.is_ending.set()
 
     def close(self) -> None:
         """Half-close this RPC after it was replaced. Messages that were not transferred lose their leases."""
@@ -293,6 +311,7 @@ class ConsumeStream:
         self._responses += 1
         self.acks_affect_publishes = response.acks_affect_publishes
         self._acks_affect_other_keys = response.acks_affect_other_keys
+        self.lease_s = (response.consumer_timeout_ms or self.own_timeout_ms) / 1000 or math.inf
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
             return

@@ -89,9 +89,10 @@ class Consumer:
                 if stream.is_suspended:  # Another consumer may have it by now.
                     subscription.messages.appendleft(message)
                     break
-                if not (stream.is_over and stream.redelivers):  # otherwise it is lost
+                if not message._has_lease_ended(monotonic()):
                     message._consumer = self
                     return message
+                message._discard()
             subscription.begin()
             if self._reports_starvation:
                 subscription.on_starved()

@@ -48,13 +48,14 @@ class Message(Delivered):
     message is requeued without counting as a failed attempt.
     """
 
-    __slots__ = ("_consumer", "_is_held", "_request", "_stream")
+    __slots__ = ("_consumer", "_is_held", "_received_s", "_request", "_stream")
 
-    def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo) -> None:
+    def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo, received_s: float) -> None:
         self.id = id_
         self.body = body
         self._info = info
         self._stream = stream
+        self._received_s = received_s  # By `time.monotonic`. Its lease began earlier.
         self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
         self._is_held = False  # Its ack waits for an earlier publish.
         self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.
@@ -71,6 +72,22 @@ class Message(Delivered):
         return request in stream.late or (
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
+
+    def _has_lease_ended(self, now_s: float) -> bool:
+        """Return whether a prefetched message must not be handed out. If so, call `_discard`."""
+        stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
+        if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
+            return self.is_lost
+        return (
+            stream.is_over
+            or now_s - self._received_s >= stream.lease_s
+            or self.id not in stream.held  # The program has acked an earlier delivery.
+            or (self.id in stream.redelivered and stream.redelivered[self.id] > self.deliveries)
+            or stream.successor is not None  # A resume has not kept it.
+        )
+
+    def _discard(self) -> None:
+        self._find_owning_stream()[0].discard_expired(self.id, self.deliveries)
 
     def _find_owning_stream(self) -> tuple[ConsumeStream, int]:
         return self._stream.find_owning_stream(self.id, self._request)

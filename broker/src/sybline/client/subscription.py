@@ -13,6 +13,7 @@ import secrets
 from collections import deque
 from contextlib import suppress
 from functools import partial
+from time import monotonic
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -271,7 +272,7 @@ class Subscription:
             )
             if skips_keepalives:  # A probe in its place would cost more than the keepalive.
                 stream.on_skip = self._connection.status.note_response
-            stream.sends_exceptions = self._options.sends_exceptions
+            stream.sends_exceptions, stream.own_timeout_ms = self._options.sends_exceptions, self._options.timeout_ms
             serving = self._streams[stream] = asyncio.create_task(self._run_rpc(stream))
             serving.add_done_callback(partial(self._on_stream_task_done, stream))
             ending = asyncio.create_task(stream.is_ending.wait())
@@ -459,11 +460,14 @@ class Subscription:
 
     def _buffer_messages(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
-        now_s = asyncio.get_running_loop().time()
+        now_s, received_s = asyncio.get_running_loop().time(), monotonic()
         for first, count, size, info in decode_message_runs(response, self.queue):
             for number in range(first, first + count):
-                self.messages.append(Message(stream, number, bodies[at : at + size], info))
+                self.messages.append(Message(stream, number, bodies[at : at + size], info, received_s))
                 at += size
+            if (deliveries := info[2]) > 1:
+                again = stream.held.intersection(range(first, first + count))
+                stream.redelivered.update(dict.fromkeys(again, deliveries))
             stream.unacked += count
             stream.held.update(range(first, first + count))
             self._prefetch.on_delivery(count, now_s)
