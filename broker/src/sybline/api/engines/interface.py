@@ -35,6 +35,17 @@ class Listener:
     connection_grace_s: float  # An aged connection is closed after this time, even if it has calls.
 
 
+class GoawayBlocker(Protocol):
+    """A call that a GOAWAY may break. A context with the method `postponing_goaway` accepts one (ADR-0076)."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Return whether the client would lose work if the call broke now."""
+
+    def wind_down(self) -> None:
+        """Take no more work, and ask the client to continue on a new call."""
+
+
 class GrpcEngine(Protocol):
     """A gRPC server."""
 

@@ -5,7 +5,7 @@ Requests and small deliveries are handled in callbacks. Anything that may block 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from operator import attrgetter
 from typing import Final
@@ -53,6 +53,7 @@ from sybline.v1 import streams_pb2 as pb
 
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
+_GRPC_JS: Final = "grpc-node-js/"  # In the user agent.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _bodies = attrgetter("bodies")
 
@@ -84,7 +85,7 @@ class ConsumeStream:
         self._held_until_s = 0.0  # When the confirm that waits for a delivery is due, or 0 if there is none.
         self._answer_timer: asyncio.TimerHandle | None = None
         self._prefetch = 0  # Credit plus unacked messages when the client last granted credit.
-        self._is_ending = False
+        self._is_ending = self._expects_goaway = False
         self._is_half_closed = False
         self._is_keepalive_due = False  # The client is waiting for the response to a keepalive.
         self._writer = Wakeup()
@@ -94,6 +95,17 @@ class ConsumeStream:
         """Deliver no more messages, and ask the client to open another stream. Acks and nacks are still accepted."""
         self._is_ending = True
         self._writer.wake()
+
+    @property
+    def is_busy(self) -> bool:
+        """Return whether it has messages or uncommitted acks that no other RPC could take over."""
+        return not self._is_resumable and (self._consumer.used_credit > 0 or not self._consumer.is_settled)
+
+    def wind_down(self) -> None:
+        """End the stream before its connection gets a GOAWAY."""
+        self._expects_goaway = True
+        self._consumer.drain()
+        self.end()
 
     async def serve(self) -> None:
         """Deliver messages until the client closes the stream.
@@ -116,6 +128,14 @@ class ConsumeStream:
         consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
+        # grpc-js cannot ping a connection after its GOAWAY, and takes that for a failed keepalive.
+        is_exposed = _GRPC_JS in self._call.headers.get("user-agent", "")
+        postponing = getattr(self._call.context, "postponing_goaway", nullcontext) if is_exposed else nullcontext
+        with postponing(self):
+            await self._deliver(first)
+
+    async def _deliver(self, first: pb.ConsumeRequest) -> None:
+        consumer = self._consumer
         reading = asyncio.create_task(self._read_requests(first))
         reading.add_done_callback(self._on_requests_ended)
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
@@ -131,7 +151,8 @@ class ConsumeStream:
                 await self._check_connection()
         except (asyncio.CancelledError, grpc.aio.InternalError):
             # The connection broke, unless this member is shutting down and cancelled the stream itself.
-            is_interrupted = self._long_calls.has_ended
+            # A GOAWAY may also break it just before the client resumes.
+            is_interrupted = self._long_calls.has_ended or (self._expects_goaway and self._is_resumable)
             is_broken = not is_interrupted
             raise
         except SyblineError:  # The cluster has failed, and not the client.
@@ -363,6 +384,8 @@ class ConsumeStream:
         if (consumer.unacked or not consumer.is_settled) and machine.ack_affects_publishes(consumer.key):
             response.acks_affect_publishes = True
             response.acks_affect_other_keys = machine.shares_state_with_other_keys(consumer.key)
+        if consumer.unacked and self._is_resumable:
+            response.consumer_timeout_ms = consumer.timeout_ms
         if self._session is not None:
             response.session.CopyFrom(self._session)
             self._session = None

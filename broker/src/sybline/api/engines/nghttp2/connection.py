@@ -4,15 +4,15 @@ import asyncio
 import math
 import random
 import ssl
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final
 
 import structlog
 
 from sybline import limits
-from sybline.api.engines.interface import AGE_JITTER, PING_STRIKES_MAX
+from sybline.api.engines.interface import AGE_JITTER, PING_STRIKES_MAX, GoawayBlocker
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session, SessionError
 from sybline.api.engines.nghttp2.shared import PortState
 from sybline.api.engines.nghttp2.stream import Stream
@@ -59,6 +59,8 @@ class Connection:
         self._pinged_s, self._ping_strikes, self._sent_at_ping = -math.inf, 0, 0
         self._held_ping, self._held_ping_slot = b"", 0
         self._is_leaving = False  # The client has been asked to reconnect.
+        self._blockers: set[GoawayBlocker] = set()
+        self._is_aged = False
         self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._on_handshake_timeout, 0.0))
 
     def _on_handshake_timeout(self, granted_s: float) -> None:
@@ -274,7 +276,32 @@ class Connection:
             self.wire.abort()
 
     # --- GOAWAY ---
+    @contextmanager
+    def postponing_goaway(self, blocker: GoawayBlocker) -> Iterator[None]:
+        """Keep the connection beyond its maximum age while the call is busy (ADR-0076)."""
+        if self._is_leaving:
+            blocker.wind_down()
+        self._blockers.add(blocker)
+        try:
+            yield
+        finally:
+            self._blockers.remove(blocker)
+            if self._is_aged and self._is_serving and not self._is_leaving:
+                self._leave_unless_busy()
+
     def _on_max_age(self) -> None:
+        self._is_aged = True
+        self._wind_down_calls()
+        self._leave_unless_busy()
+
+    def _wind_down_calls(self) -> None:
+        for blocker in self._blockers:
+            blocker.wind_down()
+
+    def _leave_unless_busy(self) -> None:
+        if any(each.is_busy for each in self._blockers):
+            return
+        self._wind_down_calls()  # Some may have begun since the maximum age.
         self.go_away(_GOAWAY_S)
         self.wire.extra_linger_s = limits.GRPC_SEND_TIMEOUT_S
         self._set_timer("age", self.shared.listener.connection_grace_s, self.wire.abort)

@@ -7,11 +7,13 @@ import asyncio
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Final, Protocol
 
 import grpc
 
 from sybline import limits
+from sybline.api.engines.interface import GoawayBlocker
 from sybline.api.engines.nghttp2.compression import IDENTITY, request_too_large_error
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES, Http2Session
@@ -38,6 +40,8 @@ class StreamOwner(Protocol):
     def request_flush(self) -> None: ...
 
     def reset_after_flush(self, stream_id: int) -> None: ...
+
+    def postponing_goaway(self, blocker: GoawayBlocker) -> AbstractContextManager[None]: ...
 
 
 class RequestReader(ABC):

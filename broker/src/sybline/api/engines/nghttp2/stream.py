@@ -3,12 +3,14 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Final, NoReturn
 
 import grpc
 import structlog
 
 from sybline import limits
+from sybline.api.engines.interface import GoawayBlocker
 from sybline.api.engines.nghttp2.compression import check_encoding
 from sybline.api.engines.nghttp2.headers import (
     RESPONSE_FIELDS,
@@ -123,6 +125,9 @@ class Stream(RequestReader):
     def port_slot(self) -> PortSlot:
         """Return the record of which virtual host's connection quota this call's connection is charged to."""
         return self._owner.port_slot
+
+    def postponing_goaway(self, blocker: GoawayBlocker) -> AbstractContextManager[None]:
+        return self._owner.postponing_goaway(blocker)
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
         """Call back when the handler has ended, and the response is sent or the client has gone."""
