@@ -101,6 +101,7 @@ nav:
       - clients/go.md
       - clients/java.md
       - clients/node.md
+      - clients/streaming.md
       - rest.md
       - clients/migration.md
   - Administration:

@@ -63,19 +63,19 @@ class LossyMember(grpc.GenericRpcHandler):
 
 
 def _session(context: Any) -> Metadata:
-    return tuple(each for each in context.invocation_metadata() if each[0] == "authorization")
+    return tuple(each for each in context.invocation_metadata() if each[0] in ("authorization", "syb-resumable"))
 
 
 @asynccontextmanager
-async def lossy_member(address: str) -> AsyncIterator[tuple[str, LossyMember]]:
-    """Serve for the time of a block, which is given the address."""
+async def lossy_member(address: str, port: int) -> AsyncIterator[LossyMember]:
+    """Serve on a port for the time of a block."""
     server = grpc.aio.server()
-    port = server.add_insecure_port("127.0.0.1:0")
+    server.add_insecure_port(f"127.0.0.1:{port}")
     async with open_channel(address, CHANNEL_OPTIONS, None) as channel:
         member = LossyMember(channel)
         server.add_generic_rpc_handlers((member,))
         await server.start()
         try:
-            yield f"127.0.0.1:{port}", member
+            yield member
         finally:
             await server.stop(None)

@@ -57,6 +57,7 @@
           </sourceDirectories>
           <includes>
             <include>mq.proto</include>
+            <include>accounts.proto</include>
             <include>streams.proto</include>
           </includes>
           <binaryMavenPlugins>

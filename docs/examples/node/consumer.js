@@ -1,69 +1,119 @@
-const PREFETCH = 100; // maximum unacked messages; use 1 for slow handlers
-const KEEPALIVE_MS = 5_000; // proxies close idle streams, such as during a slow handler
+import { randomUUID } from 'node:crypto';
+import { on } from 'node:events';
+import { SILENCE_MS } from './broker.js';
 
-/** Pass messages to a handler until `signal` aborts. */
+const CONCURRENCY = 16; // handlers that run at once, and so the prefetch
+const KEEPALIVE_MS = 2_000; // the member responds to each, so that silence means a failure
+
+/** Call `handle(body, headers)` for each message. Once `signal` aborts, finish the running handlers and return. */
 export async function consume(broker, queue, signal, handle) {
-  while (!signal.aborted) {
+  const subscription = randomUUID();
+  const held = new Map(); // jobs by message id, from their delivery until their ack or nack is stored
+  const calls = []; // earlier calls stay open until one has resumed, because closing them requeues their messages
+  let session; // what the next call resumes
+  let attempt = 0;
+  let running = 0;
+  let current; // the call that takes acks, if there is one
+  let requests = 0; // on that call
+
+  const isDone = () => signal.aborted && !running && !held.size;
+
+  function send(request) {
+    current?.write(request);
+    requests += 1;
+  }
+
+  function settle(id, job, credit) {
+    send({ [job.result]: { ids: [id] }, credit });
+    job.request = current && requests;
+  }
+
+  async function run(id, body, headers) {
+    const job = {};
+    held.set(id, job);
+    running += 1;
     try {
-      await receive(broker, queue, signal, handle);
+      await handle(body, headers);
+      job.result = 'done';
     } catch (error) {
-      if (signal.aborted) throw error; // the last acks may be lost and their messages redelivered
-      await broker.next(error);
+      console.error(`message ${id} is nacked:`, error);
+      job.result = 'returned';
     }
+    running -= 1;
+    const credit = signal.aborted ? 0 : 1;
+    if (held.get(id) === job) settle(id, job, credit);
+    else send({ credit }); // its lease was lost
   }
-}
 
-/** Consume from one stream. A normal return means that all acks are stored. */
-async function receive(broker, queue, signal, handle) {
-  const stream = broker.streams.consume(broker.metadata);
-  let isBusy = false;
-  const stop = () => isBusy || stream.end();
-  signal.addEventListener('abort', stop);
-  const keepalives = setInterval(() => stream.writable && stream.write({ keepalive: true }), KEEPALIVE_MS);
-  try {
-    stream.write({ queue, credit: PREFETCH });
-    for await (const response of stream) {
-      if (stream.writableEnded) continue; // unacked messages are requeued without a failed attempt
-      isBusy = true;
-      if (response.ids.length > 0) stream.write(await answer(response, signal, handle));
-      isBusy = false;
-      if (response.ending || signal.aborted) stream.end();
+  /** Continue on a call that has sent its first response. */
+  function adopt(call, { id, kept }) {
+    [current, requests, session, attempt] = [call, 1, id, 0];
+    calls.splice(0, calls.length - 1).forEach(close);
+    const keptIds = new Set(kept ? expand(kept).map(([each]) => each) : []);
+    for (const [each, job] of held) {
+      if (!keptIds.has(each)) held.delete(each); // its ack is stored, or its lease was lost
+      else if (job.result) settle(each, job, 0);
     }
-  } finally {
-    clearInterval(keepalives);
-    signal.removeEventListener('abort', stop);
+    if (!signal.aborted) send({ credit: CONCURRENCY - running });
   }
-}
 
-/** Handle a response's messages, ack or nack them, and grant credit for as many more. */
-async function answer({ ids, counts, sizes, bodies }, signal, handle) {
-  const request = { credit: 0, done: { ids: [], counts: [] }, returned: { ids: [], counts: [] } };
-  let at = 0;
-  for (const [row, first] of ids.entries()) {
-    const count = counts[row] ?? 1; // a column is omitted if all its values are the default
-    for (let place = 0; place < count && !signal.aborted; place += 1) {
-      const body = bodies.subarray(at, at + sizes[row]);
+  function deliver(response) {
+    for (const [id, job] of held) if (job.request <= Number(response.answered)) held.delete(id);
+    let at = 0;
+    for (const [id, row] of signal.aborted ? [] : expand(response)) {
+      const body = response.bodies.subarray(at, at + response.sizes[row]);
       at += body.length;
-      try {
-        await handle(body);
-        add(request.done, first.add(place));
-      } catch (error) {
-        console.error('given back:', error);
-        add(request.returned, first.add(place));
-      }
-      request.credit += 1;
+      run(id, body, response.headers[response.headerNumbers[row] ?? 0]?.texts ?? {});
     }
   }
-  return request;
+
+  /** Open a call, and use it until it ends, fails or falls silent. */
+  async function receive({ streams }) {
+    const metadata = broker.metadata.clone();
+    metadata.set('syb-resumable', 'true');
+    const call = streams.consume(metadata);
+    calls.push(call);
+    call.on('error', () => streams.close()).on('end', () => streams.close());
+    attempt = (attempt % 32_767) + 1;
+    call.write({ queue, subscription, resume: session && { session, attempt, held: { ids: [...held.keys()] } } });
+    const silent = new AbortController();
+    const silence = setTimeout(() => silent.abort(), SILENCE_MS);
+    const keepalives = setInterval(() => send({ keepalive: true }), KEEPALIVE_MS);
+    try {
+      for await (const [response] of on(call, 'data', { signal: silent.signal, close: ['end'] })) {
+        silence.refresh();
+        if (response.session) adopt(call, response.session);
+        deliver(response);
+        if (isDone()) {
+          current = undefined;
+          call.end(); // messages that were not started are requeued without a failed attempt
+        } else if (response.ending) return;
+      }
+    } catch (error) {
+      if (silent.signal.aborted) return console.error('leaving a silent member');
+      calls.pop();
+      throw error;
+    } finally {
+      current = undefined;
+      clearTimeout(silence);
+      clearInterval(keepalives);
+    }
+  }
+
+  try {
+    for (let turn = 0; !isDone(); turn += 1) await receive(broker.connect(turn)).catch((error) => broker.recover(error));
+  } finally {
+    calls.forEach(close);
+  }
 }
 
-/** Append a message id, extending the last range if possible. */
-function add({ ids, counts }, id) {
-  const last = ids.length - 1;
-  if (last >= 0 && ids[last].add(counts[last]).equals(id)) {
-    counts[last] += 1;
-  } else {
-    ids.push(id);
-    counts.push(1);
-  }
+function close(call) {
+  call.end();
+  setTimeout(() => call.cancel(), SILENCE_MS).unref();
+}
+
+/** Return [id, row] for each message. A column is omitted if all its values are the default. */
+function expand({ ids, counts }) {
+  return ids.flatMap((first, row) => (
+    Array.from({ length: counts[row] ?? 1 }, (_, place) => [String(BigInt(first) + BigInt(place)), row])));
 }

@@ -1,81 +1,90 @@
 import { randomBytes } from 'node:crypto';
 import grpc from '@grpc/grpc-js';
 
-const FRAME_BYTES = 256 * 1024; // of bodies; members reject frames above 4 MiB
-const FRAME_MESSAGES = 2_000;
-const FRAMES_AHEAD = 8; // maximum unconfirmed frames in flight
+const FRAME_MESSAGES = 1_000; // members reject larger frames
+const FRAME_BYTES = 4_000_000;
+const BATCH_FRAMES = 32; // frames that are sent together
+const BATCH_BYTES = 1_000_000;
 
-/** Publishes with confirms, and its retries are deduplicated. Keep one for the program's lifetime. */
+/** Publishes with confirms, and its retries are deduplicated. All callers of a program can share one. */
 export class Publisher {
+  #waiting = []; // calls that the sending loop has not taken yet
+  #isSending = false;
+  #producer = randomBytes(16); // members deduplicate by this id and the sequence numbers
+  #last = 0;
+
   constructor(broker) {
     this.broker = broker;
-    this.waiting = []; // unconfirmed frames
-    this.refusals = [];
-    this.rename();
-  }
-
-  /** Switch to a new producer id, and renumber the unconfirmed messages from 1. */
-  rename() {
-    this.name = randomBytes(16); // producer id, for deduplication
-    this.last = 0; // last sequence number
-    for (const frame of this.waiting) {
-      frame.producer = this.name;
-      frame.sequence = this.last + 1;
-      this.last += frame.sizes.length;
-    }
   }
 
   /**
-   * Return when all messages are stored: fsynced on a majority of members. After an error it is unknown which of them
-   * are, and this publisher must not be used again.
+   * Resolve when the messages are fsynced on a majority of members: to true, or to false if their unique key is taken.
+   * After an error, some of them may be stored.
    */
-  async publish(key, bodies) {
-    let frame;
-    let bytes = 0;
-    for (const body of bodies) {
-      if (!frame || frame.sizes.length === FRAME_MESSAGES || bytes + body.length > FRAME_BYTES) {
-        frame = { producer: this.name, sequence: this.last + 1, routingKeys: [key], sizes: [], bodies: [] };
-        this.waiting.push(frame);
-        bytes = 0;
-      }
-      frame.sizes.push(body.length);
-      frame.bodies.push(body);
-      bytes += body.length;
-      this.last += 1;
+  async publish(key, bodies, { headers = {}, delayMs = 0, uniqueKey } = {}) {
+    const unique = uniqueKey && { 'x-deduplication-header': uniqueKey, 'x-unique-until': 'ack' };
+    const frame = {
+      destinations: [{ routingKey: key }],
+      sizes: bodies.map((body) => body.length),
+      bodies: Buffer.concat(bodies),
+      headers: [{ texts: { ...headers, ...unique } }],
+      delaysMs: delayMs ? bodies.map(() => delayMs) : [],
+    };
+    if (!bodies.length || bodies.length > FRAME_MESSAGES || frame.bodies.length > FRAME_BYTES) {
+      throw new RangeError(`a call takes 1 to ${FRAME_MESSAGES} messages, of up to ${FRAME_BYTES} bytes in all`);
     }
-    while (this.waiting.length) {
-      try {
-        await this.send();
-      } catch (error) {
-        if (error.code === grpc.status.ABORTED) this.rename(); // members forget a producer that was idle for a day
-        await this.broker.next(error);
-      }
-    }
-    const refusals = this.refusals.splice(0);
-    if (refusals.length) throw new Error(refusals.join('; '));
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ frame, resolve, reject });
+      if (!this.#isSending) this.#sendAll();
+    });
   }
 
-  /** Open a stream and send every unconfirmed frame, unchanged, so that members can deduplicate it. */
-  async send() {
-    const stream = this.broker.streams.publish(this.broker.metadata);
-    let sent = 0;
-    const fill = () => {
-      for (; sent < Math.min(this.waiting.length, FRAMES_AHEAD); sent += 1) {
-        const frame = this.waiting[sent];
-        stream.write({ ...frame, bodies: Buffer.concat(frame.bodies) });
+  async #sendAll() {
+    this.#isSending = true;
+    while (this.#waiting.length) {
+      const batch = [];
+      for (let bytes = 0; this.#waiting.length && batch.length < BATCH_FRAMES && bytes < BATCH_BYTES;) {
+        bytes += this.#waiting[0].frame.bodies.length;
+        batch.push(this.#waiting.shift());
       }
-    };
-    fill();
-    for await (const { confirmed, refusals } of stream) {
-      for (const { count, text } of refusals) { // the other messages of the frame are stored
-        this.refusals.push(`${count} messages are not stored: ${text}`);
-      }
-      while (sent && this.waiting[0].sequence <= confirmed.toNumber()) {
-        this.waiting.shift();
-        sent -= 1;
-      }
-      if (this.waiting.length) fill();
-      else stream.end();
+      this.#number(batch);
+      await this.broker.retry((member, options) => this.#send(member, options, batch)).catch((error) => {
+        for (const call of batch) call.reject(error);
+        this.#rename([]); // members accept no gap in the numbers
+      });
     }
+    this.#isSending = false;
+  }
+
+  #number(batch) {
+    for (const { frame } of batch) {
+      Object.assign(frame, { producer: this.#producer, sequence: this.#last + 1 });
+      this.#last += frame.sizes.length;
+    }
+  }
+
+  #rename(batch) {
+    this.#producer = randomBytes(16);
+    this.#last = 0;
+    this.#number(batch);
+  }
+
+  /** Send the frames unchanged, so that members can deduplicate them, and remove the confirmed ones from `batch`. */
+  async #send(member, options, batch) {
+    const stream = member.streams.publish(this.broker.metadata, options);
+    const callOf = (sequence) => batch.findLast(({ frame }) => frame.sequence <= Number(sequence));
+    for (const { frame } of batch) stream.write(frame);
+    stream.end();
+    try {
+      for await (const { confirmed, refusals, duplicates } of stream) {
+        for (const { sequence, text } of refusals) callOf(sequence).reject(new Error(`not stored: ${text}`));
+        for (const { sequence } of duplicates) callOf(sequence).resolve(false);
+        while (batch.length && batch[0].frame.sequence <= Number(confirmed)) batch.shift().resolve(true);
+      }
+    } catch (error) {
+      if (error.code === grpc.status.ABORTED) this.#rename(batch); // members forget a producer that was idle for a day
+      throw error;
+    }
+    if (batch.length) throw Object.assign(new Error('the member has ended the call'), { code: grpc.status.UNAVAILABLE });
   }
 }
