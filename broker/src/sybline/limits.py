@@ -313,6 +313,9 @@ AMQP_LOGIN_S_MAX: Final = 10.0  # A client has this long for the TLS handshake a
 AMQP_LOGINS_MAX: Final = 1_024  # The most connections that have not logged in. A further one replaces the oldest.
 AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this long without a leader.
 # A client has this long to complete a message, or to commit a transaction, of more than LARGE_ANSWER_BYTES.
+# It closes those of workers that resume sooner, because their leases may have only 11 s left (T-16).
+RESUMABLE_LEADERLESS_S_MAX: Final = 3.0
+RESUME_GRACE_S_MAX: Final = 300  # The longest `resume_grace` of a worker.
 AMQP_UPLOAD_S_MAX: Final = 60.0
 
 # --- Replication and storage ---

@@ -23,11 +23,12 @@ from sybline.amqp.order import OperationOrder
 from sybline.amqp.orphans import OrphanPolls
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.receiving import ConsumeMethods
+from sybline.amqp.resuming import ChannelResumption
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import CAPABILITY_QUEUE, ERROR_QUEUE, ORPHANS_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import CAPABILITY_QUEUE, ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.service.activity import ChannelInfo, ChannelMode
@@ -159,8 +160,9 @@ class AmqpChannel:
     def _handlers(self) -> dict[type[methods.AmqpMethod], _Handler]:
         client, queues = self._client, QueueMethods(self._client)
         receiving = ConsumeMethods(client, self.number, self.consumers, queues, self._content)
+        resumption = ChannelResumption(client, self.consumers, receiving)
         return {
-            methods.QueueDeclare: queues.declare,
+            methods.QueueDeclare: lambda each: (resumption if each.queue == RESUME_QUEUE else queues).declare(each),
             methods.QueueBind: queues.bind,
             methods.QueueUnbind: queues.unbind,
             methods.QueuePurge: queues.purge,
@@ -173,7 +175,7 @@ class AmqpChannel:
             methods.BasicQos: receiving.qos,
             methods.BasicConsume: receiving.consume,
             methods.BasicCancel: receiving.cancel,
-            methods.BasicGet: receiving.get,
+            methods.BasicGet: lambda each: (resumption if each.queue == RESUME_QUEUE else receiving).get(each),
             methods.BasicRecover: self._recover,
             methods.BasicRecoverAsync: self._recover,
             methods.ConfirmSelect: self._select_confirms,
@@ -419,12 +421,16 @@ class AmqpChannel:
 
     def release(self, *, is_broken: bool) -> "list[asyncio.Future[Any]]":
         """Release the channel's resources, and return the pending work to await. This is idempotent."""
+        self.suspend()
+        return self.consumers.close(is_broken=is_broken)
+
+    def suspend(self) -> None:
+        """Release everything but the consumers and their leases."""
         self.is_open = False
         self._content.reset()
         vars(self).pop("_handlers", None)  # They refer to this channel.
         if self._transaction is not None:
             self._transaction.roll_back()
-        return self.consumers.close(is_broken=is_broken)
 
     def _free_channel_number(self) -> None:
         """Free the channel number. Remaining backlog frames belong to the next channel with that number."""

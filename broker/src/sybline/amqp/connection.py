@@ -12,6 +12,7 @@ from sybline import limits
 from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, class_and_method_ids
 from sybline.amqp.context import AmqpContext, Client
+from sybline.amqp.grace import FORCED_CLOSE_GRACE_S, release_after_grace
 from sybline.amqp.intake import InputBackpressure
 from sybline.amqp.locks import wait_for_stale_exclusive_lock
 from sybline.amqp.publisher import AmqpPublisher
@@ -44,6 +45,7 @@ log = structlog.get_logger(__name__)
 CLOSE_S: Final = 2.0  # The timeout of each step of a close that this member begins.
 _LINGER_S: Final = 10.0  # A client has this long to hang up after close-ok.
 _TICK_S_MAX: Final = 2.0
+_UNASKED_S_MAX: Final = 20.0
 _CLOSE_IDS: Final = IDS[methods.ConnectionClose]
 _CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
 
@@ -78,11 +80,17 @@ class AmqpConnection:
         self._peer_closed = asyncio.Event()  # The client has sent close or close-ok, or has gone.
         self._touched: set[AmqpChannel] = set()  # The channels that had frames in this read.
         self._silent_s = self._idle_s = 0.0
+        self._grace_s = 0.0  # How long its leases outlast it, if it is resumable.
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def is_open(self) -> bool:
         return self._is_open
+
+    @property
+    def is_resumable(self) -> bool:
+        """Return whether its worker takes its leases over on another connection (T-16)."""
+        return any(each.consumers.is_resumable for each in self.channels.values())
 
     # --- frames ---
     def on_protocol_header(self) -> None:
@@ -248,6 +256,8 @@ class AmqpConnection:
         self._silent_s = 0.0 if wire.has_read or wire.is_reading_paused_by_broker else self._silent_s + self._tick_s
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
         may_miss_ping = self._answers_pings and wire.is_reading_paused_by_broker
+        # A worker whose loop is busy cannot ping. One that sends nothing for long must find out whether it is heard.
+        may_miss_ping |= self._silent_s < _UNASKED_S_MAX and bool(self.client.worker_token) and self.is_resumable
         # Do not send more often: each frame restarts py-amqp's read timeout, which a gevent worker needs to stop.
         if may_miss_ping or (timeout_s and self._idle_s + self._tick_s > timeout_s / 2):
             wire.reply(HEARTBEAT)
@@ -284,6 +294,8 @@ class AmqpConnection:
             error = AmqpError(ReplyCode.CONNECTION_FORCED, reason)  # Any other failure only follows from that.
         self._failure = methods.ConnectionClose(error.code, error.text, *class_and_method_ids(method_ids))
         self._context.errors[error.code] += 1
+        if error.code == ReplyCode.CONNECTION_FORCED:
+            self._grace_s = max(FORCED_CLOSE_GRACE_S, self.client.resume_grace_s)
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
         is_notable = self._has_credential_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
         write = log.info if is_notable else log.debug
@@ -299,6 +311,7 @@ class AmqpConnection:
 
     def _start_closing_after_socket_loss(self) -> None:
         if self._ending is None:
+            self._grace_s = self.client.resume_grace_s
             self._start_closing(self._close_after_socket_loss())
 
     def _start_closing(self, ending: Coroutine[Any, Any, None]) -> None:
@@ -321,7 +334,7 @@ class AmqpConnection:
         await self._close_socket()
 
     async def _close_after_socket_loss(self) -> None:
-        if self._context.gate.publisher.find_block_reason() is not None:
+        if self._context.gate.publisher.find_block_reason() is not None and not self._grace_s:
             # Its publishes may wait for a minute, and other consumers must not wait for its messages that long.
             for channel in self.channels.values():
                 if channel.task is None:
@@ -377,16 +390,27 @@ class AmqpConnection:
             self._timer.cancel()
         for task in self.client.tasks:
             task.cancel()
-        outcomes = [each for channel in self.channels.values() for each in channel.release(is_broken=is_broken)]
-        self._context.channels.add(self.client.login.vhost, -len(self.channels))
+        channels, has_grace = list(self.channels.values()), self._grace_s and self.is_resumable
+        for channel in channels:
+            channel.suspend()
+        self._context.channels.add(self.client.login.vhost, -len(channels))
         self.channels.clear()
         self.publisher.close()
         self.sender.close()
         self.intake.close()
-        if self._has_session:
-            self._has_session = False
-            outcomes.append(asyncio.get_running_loop().create_future())
-            self._context.gate.consumers.disconnect(self.client.login, partial(set_outcome, outcomes[-1]))
+        if not self._has_session:
+            return []
+        self._has_session = False
+        end_session = partial(self._end_session, channels, is_broken=is_broken)
+        if has_grace:
+            release_after_grace(self.client, self._grace_s, end_session)
+            return []
+        return end_session()
+
+    def _end_session(self, channels: list[AmqpChannel], *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
+        outcomes = [each for channel in channels for each in channel.release(is_broken=is_broken)]
+        outcomes.append(asyncio.get_running_loop().create_future())
+        self._context.gate.consumers.disconnect(self.client.login, partial(set_outcome, outcomes[-1]))
         return outcomes
 
     async def _close_socket(self) -> None:

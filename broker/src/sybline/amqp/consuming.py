@@ -2,10 +2,13 @@
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
+from itertools import chain
 from typing import Final
+
+import structlog
 
 from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer, Verdict
@@ -25,7 +28,10 @@ from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import DataDamaged
 from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
 from sybline.state_machine.replies import Delivery, Reason, Rejected
+from sybline.state_machine.versions import RESUMED_WORKERS
 from sybline.util.tasks import ignore
+
+log = structlog.get_logger(__name__)
 
 # Before state version 4, the ack timeout must end a minute before the longest life of a lease (L-5).
 _ACK_TIMEOUT_S_BEFORE_V4: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
@@ -44,7 +50,8 @@ class ChannelConsumers:
         self._fail = fail
         self.tags = DeliveryTags()
         self.active: dict[str, AmqpConsumer] = {}  # By consumer tag.
-        self.pollers: dict[str, AmqpConsumer] = {}  # By queue.
+        self.pollers: dict[str, AmqpConsumer] = {}  # By queue, or by tag for those that have resumed.
+        self.is_resumable = False  # Its later consumers mark their deliveries with receipts (T-16).
         self.has_timed_out = False
         self.prefetch = 0  # Of later consumers.
         self.shared_prefetch = SharedCredit()  # Of all consumers that ack.
@@ -67,10 +74,11 @@ class ChannelConsumers:
         # The method may have been in the backlog of a closing channel.
         if self.is_stopped:
             consumer.stop_leasing()
-        if self._client.pause is not None and not owner.no_ack:
+        consumer.is_resumable = self.is_resumable and consumer.uses_leases and not owner.no_ack
+        if self._client.pause is not None and not owner.no_ack and self._needs_drain(owner):
             consumer.set_withheld(self._client.pause.withholds(consumer.key))
         if consumer.is_poller:
-            self.pollers[consumer.queue] = owner
+            self.pollers[owner.tag or consumer.queue] = owner
             return
         self.active[owner.tag] = owner
         if not owner.no_ack:
@@ -156,7 +164,8 @@ class ChannelConsumers:
     def _write_deliveries(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
         client = self._client
         if owner.is_cancelled or self.is_stopped or not client.wire.is_open:
-            owner.requeue_unsent(deliveries)
+            if not owner.consumer.adopted:  # Those are running in the worker, which may resume them again.
+                owner.requeue_unsent(deliveries)
             return 0
         sent = 0
         for rows in read:
@@ -225,12 +234,18 @@ class ChannelConsumers:
         """Close the channel if a message is unacked for too long. Call this periodically."""
         most_s = math.inf if self._context.renews_leases_while_connected else _ACK_TIMEOUT_S_BEFORE_V4
         shortest_s = min([most_s, *(each.ack_timeout_s for each in self._open if each.consumer.unacked)])
-        for owner, age_s in self.tags.older_than(shortest_s, now_s):
+        for owner, age_s in chain(self.tags.older_than(shortest_s, now_s), self._list_resumed_ages()):
             if age_s > (timeout_s := min(owner.ack_timeout_s, most_s)):
                 self.has_timed_out = True
                 text = f"delivery acknowledgement on channel {self._channel} timed out after {timeout_s:g} s"
                 self._fail(precondition_failed(f"{text}; raise {owner.timeout_source}"))
                 return
+
+    def _list_resumed_ages(self) -> Iterator[tuple[AmqpConsumer, float]]:
+        """Yield the age of each resumed consumer's oldest lease, which began before that got its tag."""
+        for owner in [each for each in self.pollers.values() if each.consumer.adopted]:
+            if starts_ms := self._client.machine().lease_starts_ms(owner.consumer.key, owner.consumer.holder.consumer):
+                yield owner, (self._context.api_context.log.now_ms() - min(starts_ms.values())) / 1000
 
     # --- the end ---
     def _handle_consumer_failure_or_cancel(self, owner: AmqpConsumer) -> None:
@@ -247,6 +262,10 @@ class ChannelConsumers:
             owner.has_failed = True
             self._fail(failure)
             self._wake_waiters()
+        elif consumer.too_late and consumer.is_resumable:  # Closing the channel would repeat its other jobs too.
+            log.warning("amqp_ack_too_late", queue=consumer.queue, user=consumer.login.account)
+            consumer.too_late = 0
+            self.on_change(owner)
         elif consumer.too_late:
             self._fail(precondition_failed("a message was acked after its lease had expired, so it may run twice"))
         elif (rejected := machine.authenticate(self._client.login)) is not None:
@@ -266,7 +285,7 @@ class ChannelConsumers:
         consumer = owner.consumer
         consumer.drain()
         if consumer.is_poller:
-            del self.pollers[consumer.queue]
+            del self.pollers[owner.tag or consumer.queue]
             return
         del self.active[owner.tag]
         self._context.directory.unregister_push_consumer(consumer.key, consumer.holder.consumer)
@@ -307,9 +326,18 @@ class ChannelConsumers:
         self._wake_waiters()
         return closed
 
-    def list_acking(self) -> list[AmqpConsumer]:
-        """Return the consumers whose messages need an ack, also cancelled ones. A poller serves both kinds of gets."""
-        return [each for each in self._open if not each.no_ack or each.consumer.is_poller]
+    def list_awaited(self) -> list[AmqpConsumer]:
+        """Return the consumers whose acks a drain awaits, also cancelled ones. A poller serves both kinds of gets."""
+        return [each for each in self._open if (not each.no_ack or each.consumer.is_poller) and self._needs_drain(each)]
+
+    @property
+    def has_awaited_tags(self) -> bool:
+        """Return whether a drain waits for the ack of a delivery, also of one whose queue was deleted."""
+        return any(self._needs_drain(owner) for owner, _ in self.tags.unacked.values())
+
+    def _needs_drain(self, owner: AmqpConsumer) -> bool:
+        """Before the state version has risen, the other members may be unable to resume the consumer."""
+        return not owner.consumer.is_resumable or self._client.machine().version < RESUMED_WORKERS
 
     def stop(self) -> None:
         """Send nothing more, because the channel is closing."""

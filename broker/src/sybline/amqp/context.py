@@ -104,6 +104,8 @@ class Client(Actor):
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         self.pause: DeliveryPause | None = None
+        self.worker_token = b""  # That of its session, if it is a worker that resumes (T-16).
+        self.resume_grace_s = 0.0  # How long its leases then outlast a reset.
         self.requests = RecentRequests(context.api_context.clock)
 
     def supports(self, capability: str) -> bool:

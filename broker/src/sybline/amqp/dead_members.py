@@ -66,7 +66,8 @@ async def _release_locks(api_context: ApiContext, process: bytes) -> None:
 async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes) -> None:
     """Close the connection or consumer that holds a queue exclusively, as if it had expired."""
     holder, deadline_s = api_context.machine().exclusive_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
-    if not holder.endswith(process):
+    # A worker resumes its connection, whose jobs are still running (T-16).
+    if not holder.endswith(process) or api_context.machine().is_worker_connection(holder):
         return
     if (
         connection := api_context.machine().connection_of(holder)

@@ -8,12 +8,12 @@ from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, REDRIVEN_HEADER
+from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RECEIPT_HEADER, REDRIVEN_HEADER
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
-from sybline.amqp_codec.properties import GROUP_HEADER
-from sybline.delivery.rows import Rows
+from sybline.amqp_codec.properties import GROUP_HEADER, split_around_header
+from sybline.delivery.rows import Row, Rows
 from sybline.service.amqp_model.messages import (
     add_delivery_metadata,
     add_header,
@@ -26,6 +26,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import Route
 
 _DELIVER: Final = IDS[methods.BasicDeliver]
 _GET_OK: Final = IDS[methods.BasicGetOk]
+_RECEIPT_NAME: Final = encode_short_string(RECEIPT_HEADER)
 _COUNT_MAX: Final = (1 << 32) - 1
 
 
@@ -37,6 +38,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     chunks: list[bytes | memoryview] = []
     sets, frame_bytes_max = list(map(delivered_properties, read.headers)), client.wire.frame_bytes_max
     uses_leases, attempts = owner.consumer.uses_leases, client.machine().job_attempts(owner.consumer.key)
+    is_resumable = owner.consumer.is_resumable
     for row in read.rows:
         first, count, routing, earlier = row.position, row.count, row.routing, row.delivery.acquired_count - 1
         route, properties = (routing.exchange, routing.routing_key), sets[read.headers[row.headers]]
@@ -59,7 +61,12 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         )
         numbers = range(tags.last + 1, tags.last + 1 + count)
         tags.last += count
-        if uses_leases:
+        if is_resumable:
+            for at, tag in enumerate(numbers):
+                marked = add_receipt(properties, owner.queue_number, first + at, row)
+                body = row.bodies[at * row.size : (at + 1) * row.size]
+                append_message(chunks, channel, head + tag.to_bytes(8) + rest, marked, body, frame_bytes_max)
+        elif uses_leases:
             append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
         else:
             (before, after), size = split_around_offset_header(properties), row.size
@@ -72,6 +79,13 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
             for position, tag in enumerate(numbers, first):
                 tags.unacked[tag] = owner, position
     return b"".join(chunks)
+
+
+def add_receipt(properties: bytes, queue_number: int, position: int, row: Row) -> bytes:
+    """Add the header by which a worker recognizes a message (T-16). After a restore, only its time is unique."""
+    receipt = b"%x-%x-%x:%d" % (queue_number, position, row.published_ms, row.delivery.acquired_count)
+    before, after = split_around_header(properties, _RECEIPT_NAME, b"S" + len(receipt).to_bytes(4), len(receipt))
+    return before + receipt + after
 
 
 @lru_cache(maxsize=1024)

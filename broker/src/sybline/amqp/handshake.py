@@ -13,6 +13,7 @@ from sybline.amqp_codec.extensions import (
     KEY_EXPIRY_CAPABILITY,
     ORPHANS_CAPABILITY,
     PING_CAPABILITY,
+    RESUME_CAPABILITY,
     SLOTS_CAPABILITY,
     UPGRADES_CAPABILITY,
 )
@@ -24,6 +25,7 @@ from sybline.service.activity import ClientDetails
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, escape, quote
 from sybline.service.identity_logins import VerifiedIdentity
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.reads.accounts import Credential
@@ -46,10 +48,12 @@ _CAPABILITIES: Final = (
     UPGRADES_CAPABILITY,
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
+    RESUME_CAPABILITY,
 )
 # Every member reports these for each of its connections every few seconds, so they are few and short.
 _LISTED_PROPERTIES: Final = ("connection_name", "product", "version", "platform")
 _PROPERTY_BYTES_MAX: Final = 150
+_WORKER_SECRET_MIN: Final = 16
 TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME_BYTES_MAX, limits.AMQP_HEARTBEAT_S)
 
 
@@ -101,8 +105,8 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
 async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> VerifiedIdentity:
     """Handle connection.update-secret: extend the connection's lifetime with a new JWT (J-4)."""
     try:
-        token = method.new_secret.decode(errors="replace")
-        return await client.context.gate.identities.renew_connection_token(client.new_call(), token)
+        token, own = method.new_secret.decode(errors="replace"), client.worker_token or client.login.consumer
+        return await client.context.gate.identities.renew_connection_token(client.new_call(), token, own)
     except CallError as error:
         if error.code == "UNAVAILABLE":
             raise
@@ -150,12 +154,28 @@ def _build_open_session_command(
 ) -> OpenSession | OpenIdentitySession:
     """Build the command that opens the session.
 
-    The session id is stored in place of a token hash, because AMQP clients get no token. No real token can match it,
-    because token hashes are longer.
+    AMQP clients get no token, so the session id or a worker's token is stored in place of a token hash. No real token
+    can match it, because token hashes are longer.
     """
+    own = client.worker_token or consumer
     if isinstance(credential, VerifiedIdentity):
-        return client.context.gate.identities.build_open_session_command(credential, info, vhost, consumer)
-    return OpenSession(credential.username, credential.epoch, consumer, consumer, limits.TTL_MS_MAX, b"", info, vhost)
+        return client.context.gate.identities.build_open_session_command(credential, info, vhost, consumer, own)
+    return OpenSession(credential.username, credential.epoch, own, consumer, limits.TTL_MS_MAX, b"", info, vhost)
+
+
+def _read_worker_token(client: Client, credential: Credential | VerifiedIdentity, vhost: int) -> bytes:
+    """Return the token by which a worker's later connections name this one, or b"" for any other client (T-16)."""
+    match client.properties.get(RESUME_CAPABILITY):
+        case None:
+            return b""
+        case {"worker": str(secret), "connection": int(number)} if len(secret) >= _WORKER_SECRET_MIN and number >= 0:
+            user = repr(credential.login.identity) if isinstance(credential, VerifiedIdentity) else credential.username
+            token = lineage.with_connection_number(lineage.derive_worker(user, vhost, secret), number)
+            if client.machine().session_of_token(token) is None:
+                return token
+            raise AmqpError(ReplyCode.NOT_ALLOWED, f"this worker already has a connection with the number {number}")
+    text = f"a table with worker, a secret of at least {_WORKER_SECRET_MIN} characters, and connection, a number"
+    raise AmqpError(ReplyCode.NOT_ALLOWED, f"the client property {RESUME_CAPABILITY} must be {text}")
 
 
 async def open_session(
@@ -179,6 +199,7 @@ async def open_session(
     text = f"vhost {quote(client.vhost_name)} not found, or {lack} in it"
     if (vhost := context.api_context.find_vhost(method.virtual_host)) is None:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+    client.worker_token = _read_worker_token(client, credential, vhost)
     name = client.properties.get("connection_name") or client.properties.get("product")
     name = escape(name) if isinstance(name, str) else ""
     info = ConnectionInfo("amqp", client.wire.address, name, context.api_context.log.status().member)

@@ -14,8 +14,9 @@ from sybline import limits
 from sybline.amqp import dead_members
 from sybline.amqp.context import Client
 from sybline.errors import SyblineError
+from sybline.state_machine.commands import TakeOverQueue
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
-from sybline.state_machine.vhosts.names import QueueKey
+from sybline.state_machine.vhosts.names import QueueKey, name_of
 
 _POLL_S: Final = 0.2
 _PROBES: Final = 3  # A member that has not answered a heartbeat by then is judged by its next renewal.
@@ -36,11 +37,20 @@ async def wait_for_stale_exclusive_lock(client: Client, queue: QueueKey) -> None
         owner = client.machine().owning_connection(queue)
         return _holders_of(client, (owner,) if owner else ())
 
+    owner = client.machine().owning_connection(queue)
+    if owner != client.login.consumer and client.machine().are_of_one_worker(client.login.consumer, owner):
+        await take_over_queue(client, queue, owner)
     await _wait_for_release(client, queue, find_holders)
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
             while client.machine().has_owner_disconnected(queue):  # noqa: ASYNC110 - the state has no notification
                 await asyncio.sleep(_POLL_S)
+
+
+async def take_over_queue(client: Client, queue: QueueKey, former: bytes) -> None:
+    """Take an exclusive queue from another connection of the same worker (T-16). The caller then checks the lock."""
+    if client.machine().version >= TakeOverQueue.since:
+        await client.propose(TakeOverQueue(client.login, name_of(queue), former))
 
 
 async def wait_for_stale_consumer_locks(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:

@@ -6,6 +6,7 @@ import structlog
 
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.context import Client
+from sybline.amqp.delivered import add_receipt
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import ORPHANS_QUEUE
 from sybline.amqp_codec.frames import append_message
@@ -62,5 +63,8 @@ class OrphanPolls:
         wire, row, chunks = self._client.wire, orphan.row, list[bytes | memoryview]()
         method = encode_method(methods.BasicReturn(_REPLY_SUCCESS, str(orphan.position), ORPHANS_QUEUE, orphan.queue))
         properties = delivered_properties(row.headers)
+        if self._consumers.is_resumable:  # Its worker may have lost only its connection, and still be running it.
+            number = self._client.machine().queue_number(self._client.login.queue_key(orphan.queue))
+            properties = add_receipt(properties, number, orphan.position, row)
         append_message(chunks, self._channel, method, properties, row.bodies, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))

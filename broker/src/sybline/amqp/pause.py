@@ -56,13 +56,15 @@ class ConnectionPause:
 
     def _consumers(self) -> Iterator[AmqpConsumer]:
         for channel in self.connection.channels.values():
-            yield from channel.consumers.list_acking()
+            yield from channel.consumers.list_awaited()
 
     # --- what it holds ---
     @property
     def holds_messages(self) -> bool:
         """Return whether the connection has unacked messages, also of deleted queues, or has asked for some."""
-        has_tags = any(each.consumers.tags.unacked or each.held_operation for each in self.connection.channels.values())
+        has_tags = any(
+            each.consumers.has_awaited_tags or each.held_operation for each in self.connection.channels.values()
+        )
         return has_tags or any(each.holds_messages for each in self._consumers())
 
     def measure_load(self) -> WorkerLoad:

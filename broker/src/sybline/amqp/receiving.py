@@ -223,10 +223,14 @@ class ConsumeMethods:
         if (owner := consumers.pollers.get(queue)) is None:
             if len(consumers.pollers) >= _POLLERS_KEPT:
                 consumers.close_idle_pollers()
-            owner = self._new_consumer(queue, "", no_ack=False)
-            on_change = partial(consumers.on_change, owner)
-            owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change)
-            self._set_timeout(owner)
-            consumers.add(owner)
+            consumers.add(owner := self.new_poller(queue))
         self._context.directory.record_poll(self._client.new_call(), owner.consumer.key, 1)
+        return owner
+
+    def new_poller(self, queue: str, id_prefix: bytes = b"") -> AmqpConsumer:
+        """Open a consumer that serves basic.get. With `id_prefix`, which is its tag, it resumes an earlier one."""
+        owner = self._new_consumer(queue, id_prefix.hex(), no_ack=False)
+        on_change = partial(self._consumers.on_change, owner)
+        owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change, id_prefix)
+        self._set_timeout(owner)
         return owner

@@ -94,7 +94,7 @@ class AmqpServer:
     async def wait_for_acks(self, within_s: float, turns: int = 1) -> None:
         """Stop new deliveries, and close each worker's connections once it has no unacked messages on any member.
 
-        AMQP consumers cannot resume on another member (C-6).
+        Only the messages of consumers that cannot resume on another member count (C-6).
         """
         self._stop_admitting()
         await self._workers.wait_for_workers(within_s, turns)
@@ -208,6 +208,9 @@ class AmqpServer:
         has_leader = self._context.api_context.log.status().leader is not None
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + _TICK_S
         self._context.is_cut_off = self._leaderless_s >= limits.AMQP_LEADERLESS_S_MAX
+        if self._leaderless_s >= limits.RESUMABLE_LEADERLESS_S_MAX:
+            for connection in [each for each in self._connections if each.is_resumable]:
+                request_reconnect(connection, "this member has no leader")
 
     def _on_applied(self) -> None:
         """Cancel the consumers of deleted queues, before a new queue of the same name could serve them."""

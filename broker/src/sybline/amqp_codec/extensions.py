@@ -32,6 +32,13 @@ CAPABILITY_QUEUE: Final = "amq.sybline.capability"
 # For a client with this property, a basic.return with the next code and the reason precedes a numbered message's nack.
 NACK_REASONS_PROPERTY: Final = "sybline.nack-reasons"
 NACK_REASON_CODE: Final = 506
+# The member knows the next name. A worker's client property of this name is a table: its secret `worker`, and the
+# number of the `connection`.
+RESUME_CAPABILITY: Final = "sybline.resume"
+# Declaring it makes the deliveries of a channel resumable. Its arguments are the `grace` in ms, the delivery tags to
+# `release` without a failed attempt, and the `connections` to take over, whose messages basic.get of this name returns.
+RESUME_QUEUE: Final = "amq.sybline.resume"
+RECEIPT_HEADER: Final = "x-sybline-receipt"  # Of a resumable delivery: `MESSAGE:DELIVERIES`, where MESSAGE is opaque.
 
 
 def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:

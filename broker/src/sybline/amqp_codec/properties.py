@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from sybline.amqp_codec.fields import MalformedData, read_exactly, with_length_prefix
+from sybline.amqp_codec.fields import MalformedData, read_exactly, split_table, with_length_prefix
 
 NO_PROPERTIES: Final = b"\0\0"
 DELAY_HEADER: Final = "x-delay"
@@ -43,6 +43,7 @@ _SIZES: Final = {
     "cluster-id": -1,
 }
 _FLAGS: Final = {name: 0x8000 >> number for number, name in enumerate(_SIZES)}
+_CONTENT_TYPE, _CONTENT_ENCODING, _HEADERS = 0x80, 0x40, 0x20  # In the first byte of those flags.
 
 
 @lru_cache(maxsize=256)
@@ -85,6 +86,27 @@ def join_properties(values: Mapping[str, bytes]) -> bytes:
         for name, size in _list_present_properties(flags)
     ]
     return flags + b"".join(fields)
+
+
+def split_around_header(properties: bytes, name: bytes, kind: bytes, size: int) -> tuple[bytes, bytes]:
+    """Add a header to encoded properties, and return the bytes before and after its value of `size` bytes.
+
+    `name` is an encoded short string, and `kind` what stands between it and the value. No other header is decoded.
+    """
+    if name in properties:  # The message may have been delivered with it, and published again.
+        values = split_properties(properties)
+        others = (each for each in split_table(values.get("headers", b"")).values() if not each.startswith(name))
+        properties = join_properties(values | {"headers": b"".join(others)})
+    flags, at, entry = properties[0], 2, name + kind
+    if flags & _CONTENT_TYPE:
+        at += 1 + properties[at]
+    if flags & _CONTENT_ENCODING:
+        at += 1 + properties[at]
+    size += len(entry)
+    if flags & _HEADERS:
+        size += int.from_bytes(properties[at : at + 4])
+        return properties[:at] + size.to_bytes(4) + entry, properties[at + 4 :]
+    return bytes((flags | _HEADERS,)) + properties[1:at] + size.to_bytes(4) + entry, properties[at:]
 
 
 def unique_headers(key: str, until: str, for_ms: int | None, *, is_retry: bool, replaces: bool) -> dict[str, str]:

@@ -38,6 +38,8 @@ def setup(
     queues: Mapping[str, Mapping[str, object]] | None = None,
     queue_order: Sequence[str] | None = None,
     spread_unknown: bool | None = None,
+    silence_timeout: "float | str | timedelta | None" = None,
+    resume_grace: "float | str | timedelta | None" = None,
 ) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
@@ -51,20 +53,27 @@ def setup(
         queue_order: A worker's free slot goes to the first of these queues that has a task which may run. Its other
             queues come last, and take turns.
         spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
+        silence_timeout: Seconds after which a worker leaves a silent member, over `amqp://`. Default: 5.
+        resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset, over `amqp://`.
+            The tasks of a killed worker return so much later. Default: 0.
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
-        ValueError: `history` is no such duration, or `queues` or `queue_order` has a wrong name or value.
+        ValueError: `history` is no such duration, or another option has a wrong name or value.
     """
     from sybline.celery.application.installation import set_up
+    from sybline.client.job_resuming import read_resume_options
     from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
     from sybline.jobs.support import read_history_ms
 
+    resuming = read_resume_options(silence_timeout, resume_grace)
     for_workers = {  # Only a worker's main process reads these, so they need not be pickled.
         "sybline_history_ms": read_history_ms(history),
         "sybline_queue_limits": None if queues is None else read_queue_limits(queues),
         "sybline_queue_order": None if queue_order is None else read_queue_order(queue_order),
         "sybline_spread_unknown": spread_unknown,
+        "sybline_silence_s": resuming.silence_s,
+        "sybline_grace_s": None if resume_grace is None else resuming.grace_s,
     }
     set_up(app)
     for name, value in for_workers.items():

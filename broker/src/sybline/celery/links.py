@@ -8,6 +8,7 @@ from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
+from sybline.client.job_leases import Lease
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
@@ -100,6 +101,9 @@ class AmqpLink:
         channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, nowait=True, arguments=arguments)
 
     def set_error_text(self, message: Any, error: str) -> None:
+        if (lease := lease_of(message)) is not None:  # Its verdict may take another connection.
+            lease.error = error
+            return
         arguments = extensions.error_arguments(message.delivery_tag, error)
         message.channel.queue_declare(extensions.ERROR_QUEUE, passive=True, nowait=True, arguments=arguments)
 
@@ -132,6 +136,11 @@ class AmqpLink:
 
     def free_key(self, channel: Any, queue: str, key: str) -> None:
         channel.queue_declare(queue, passive=True, arguments={extensions.FREE_KEY_ARGUMENT: key})
+
+
+def lease_of(message: Any) -> Lease | None:
+    """Return the lease of a message that outlasts its AMQP connection (ADR-0071)."""
+    return getattr(message, "sybline_lease", None)
 
 
 def link_of(connection: Any) -> BrokerLink | None:

@@ -13,7 +13,7 @@ from sybline.util.durations import to_seconds
 
 T = TypeVar("T")
 SENDER_SILENCE_S: Final = 6.0  # Behind a proxy, two connects of 4 s may reach the same member after this.
-WORKER_SILENCE_S: Final = 15.0  # By then the cluster has ended the sessions of a hung member.
+WORKER_SILENCE_S: Final = 15.0  # Unless it can resume. By then the sessions of a hung member have ended.
 REPEATED_SILENCE_S: Final = 1.0  # For a member that another connection of this process has just left.
 RESPONSE_S: Final = 10.0  # A member may answer pings, and yet be unable to commit. An election takes less.
 SENDER_TICK_S: Final = 0.25
@@ -132,6 +132,7 @@ class SilenceWatch:
         """`ping` is None for a member before release 0.10.0, which answers none."""
         self.address, self._ping = address, ping
         self.is_blocked = False  # The member has announced an alarm.
+        self.worker_limit_s = WORKER_SILENCE_S  # It applies while no send waits.
         self.alarm = ""
         self.on_response()
 
@@ -152,8 +153,8 @@ class SilenceWatch:
         self.on_frame()
         self._unanswered_s = 0.0
 
-    def check(self, waited_s: float, send: Send | None) -> None:
-        """Count a wait, which `send` spends on a response.
+    def check(self, waited_s: float, send: Send | None, *, consumes: bool = True) -> None:
+        """Count a wait, which `send` spends on a response. Leaving costs little unless the connection `consumes`.
 
         Raises:
             ConnectionError: the member is silent, and the caller must drop the connection.
@@ -162,10 +163,12 @@ class SilenceWatch:
         waited_s = min(waited_s, WORKER_TICK_S)
         self._silent_s += waited_s
         self._unanswered_s = 0.0 if send is None or self.is_blocked else self._unanswered_s + waited_s
-        is_repeated = send is not None and not self.is_blocked and left_at_s(self.address) > self._heard_at_s
+        is_repeated = (
+            not (send is None and consumes) and not self.is_blocked and left_at_s(self.address) > self._heard_at_s
+        )
         if is_repeated and self._pinged_at_s is not None and self._silent_s >= REPEATED_SILENCE_S:
             raise ConnectionError(f"the broker at {self.address} is still silent")
-        limit_s = WORKER_SILENCE_S if send is None else send.limit_s(SENDER_SILENCE_S)
+        limit_s = self.worker_limit_s if send is None else send.limit_s(SENDER_SILENCE_S)
         if self._pinged_at_s is not None and self._silent_s >= limit_s:
             raise self.leave(f"it has been silent for {limit_s:g} seconds")
         if send is not None:

@@ -6,7 +6,7 @@ Each consumer has a session of its own, so the replicated state records who hold
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -16,6 +16,7 @@ from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.cutting import split_by_messages
 from sybline.delivery.fetch import Fetch
+from sybline.delivery.job_counter import NO_STARTS
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
@@ -102,6 +103,9 @@ class Consumer:
     uses_leases = True  # The reader of a stream does not.
     is_named = False  # It reads a stream under a name.
     may_resume = False  # Its client is expected to continue it on another RPC.
+    is_resumable = False  # Its worker may ack its messages through another member, which then counts them (T-16).
+    adopted: Sequence[Delivery] = ()  # The leases that it has taken over.
+    lease_starts_ms: Mapping[int, int] = NO_STARTS  # When those began, by message id, if they are delivered again.
 
     def __init__(
         self,
@@ -231,6 +235,7 @@ class Consumer:
 
         Those of the messages `held` that were deleted count as kept too, so that their acks succeed (N-9).
         """
+        self.adopted = leases
         self.kept = [PositionRange(each.position, each.count) for each in leases]
         self.kept += self._machine().deleted_among(self.key, held)
         self.unacked = sum([each.count for each in self.kept])
@@ -251,7 +256,8 @@ class Consumer:
 
     def on_sent(self, rows: Rows) -> None:
         """Note messages that the adapter is about to send."""
-        self._multiplexer.on_sent(self.key, self.holder, rows, lambda _: self._resume_leasing())
+        starts_ms = self.lease_starts_ms if self.is_resumable else None
+        self._multiplexer.on_sent(self.key, self.holder, rows, lambda _: self._resume_leasing(), starts_ms)
 
     def update_credit_after_send(self, body_bytes: int, missing: int) -> None:
         """Update the credit after a delivery. `missing` counts leased messages that were deleted before being sent."""
@@ -471,7 +477,9 @@ class Consumer:
             self._shared.remove(self)
         self._submit_settlement()
         if self._has_session or self._has_asked:
-            self._multiplexer.jobs.on_close(self.key, self.holder.consumer, is_broken=is_broken)
+            on_closed = self._multiplexer.jobs.watch_close(
+                self.key, self.holder.consumer, on_closed, is_broken=is_broken
+            )
             self._multiplexer.submit(CloseSession(self.holder, is_broken), on_closed, weight=self.unacked)
         else:
             on_closed(Done(changed=False))

@@ -22,6 +22,7 @@ from sybline.delivery.multiplexer import Multiplexer, reply_or_raise, set_outcom
 from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.vhost_counts import VhostResourceCounts
+from sybline.errors import Overloaded
 from sybline.queue_options.advice import is_near_timeout
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
@@ -116,7 +117,7 @@ class Consumers:
         if not held and self._machine().session_caller(former) is None:  # An idle consumer costs the log nothing.
             consumer.adopt_leases(())
             return None
-        timeout_ms = consumer.renewal_timeout_ms
+        timeout_ms = consumer.renewal_timeout_ms if consumer.adapter_timeout_ms is None else limits.TTL_MS_MAX
         command = ResumeConsumer(consumer.holder, consumer.queue, login, former, held, LEASE_MS, timeout_ms)
         with ExitStack() as undo:
             undo.callback(self.suspend, consumer, _ignore_outcome)
@@ -165,11 +166,17 @@ class Consumers:
         consumer.keep_leases_on_close()
         self.close(consumer, on_closed, is_broken=False)
 
-    def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
-        """Open a fetch-only consumer whose leases are renewed automatically. The caller must `close` it."""
-        return self._register_consumer(
-            ConsumerIdentity(queue, login, self._new_caller(login.principal), False, is_poller=True), on_change
-        )
+    def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None], id_prefix: bytes = b"") -> Consumer:
+        """Open a fetch-only consumer whose leases are renewed automatically. The caller must `close` it.
+
+        Raises:
+            Overloaded: another attempt to resume the same consumer is under way on this member.
+        """
+        holder = Caller(login.principal, self.new_id(id_prefix))
+        if holder.consumer in self._open:
+            raise Overloaded("attempts to resume a consumer")
+        self._suspended.pop(holder.consumer, None)  # Such an attempt has failed.
+        return self._register_consumer(ConsumerIdentity(queue, login, holder, False, is_poller=True), on_change)
 
     def open_reader(self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., _C]) -> _C:
         """Open a stream reader, which `build` creates from a consumer's arguments. The caller must `close` it."""

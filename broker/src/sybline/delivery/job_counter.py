@@ -5,9 +5,10 @@ A delivery starts a run. Its ack, nack or reject ends the run, which a job histo
 
 import math
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from types import MappingProxyType
 from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
@@ -32,7 +33,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
+from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import (
     ACKED,
@@ -50,6 +51,7 @@ from sybline.util.text import escape_controls
 
 # A job may be running this long before its ETA, since clocks differ and commits take time.
 ETA_MARGIN_MS: Final = 2_000
+NO_STARTS: Final[Mapping[int, int]] = MappingProxyType({})
 _RUNS_MAX: Final = 20_000  # Each takes about 200 bytes, or 700 with a record. The outcomes of further runs are unknown.
 _ROWS_MAX: Final = 2 * limits.JOB_NAMES_MAX  # With the rows for other names, of which each queue may need one.
 _Holder: TypeAlias = tuple[QueueKey, bytes]
@@ -72,6 +74,7 @@ class _Run(Struct, gc=False):
     nacked: int
     acquired_count: int
     history: int
+    is_resumable: bool  # Another member may take it over, so only a committed command ends it here (T-16).
     record: RunRecord | None = None
 
 
@@ -128,8 +131,11 @@ class JobCounter:
         return ((key, name, counts) for key, queue in self.queues.items() for name, counts in queue.names.items())
 
     # --- deliveries ---
-    def on_sent(self, queue: QueueKey, holder: bytes, rows: Rows) -> None:
-        """Start the runs of the messages that a consumer is about to receive."""
+    def on_sent(self, queue: QueueKey, holder: bytes, rows: Rows, starts_ms: Mapping[int, int] | None = None) -> None:
+        """Start the runs of the messages that a consumer is about to receive.
+
+        A resumable consumer has `starts_ms`, with the log times at which the leases began that it has resumed.
+        """
         machine = self._machine()
         if (counted := machine.counted_queue(queue)) is None:
             return
@@ -149,16 +155,17 @@ class JobCounter:
                 ready_ms = to_wall(self._ready_ms(queue, row))
             elif row.published_ms != published_ms:
                 ready_ms = to_wall(published_ms := row.published_ms)
-            wait_ms, began_s = now_ms - ready_ms, now_s
-            if eta_ms > ready_ms:  # Until then, the job neither waits nor runs.
-                wait_ms, began_s = now_ms - eta_ms, now_s + max(0, eta_ms - now_ms) / 1000
-            if delivery.acquired_count == 1:
-                observe(totals, WAIT, wait_ms)
-            acked = FAILED if 0 < expires_ms <= now_ms else ACKED  # The worker will ack it without a run.
+            due_ms = max(ready_ms, eta_ms)  # Until its ETA, the job neither waits nor runs.
+            sent_ms = to_wall(starts_ms[position]) if starts_ms else now_ms
+            started_ms = max(sent_ms, eta_ms)
+            if delivery.acquired_count == 1 and not starts_ms:
+                observe(totals, WAIT, now_ms - due_ms)
+            acked = FAILED if 0 < expires_ms <= sent_ms else ACKED  # The worker will ack it without a run.
             nacked = FAILED if 0 < counted.attempts <= delivery.failures + 1 else REQUEUED
-            run = _Run(totals, began_s, acked, nacked, delivery.acquired_count, counted.history)
+            began_s = now_s + (started_ms - now_ms) / 1000
+            run = _Run(totals, began_s, acked, nacked, delivery.acquired_count, counted.history, starts_ms is not None)
             if counted.history:
-                run.record = self._begin_record(row, name, worker, now_ms - wait_ms, max(now_ms, eta_ms))
+                run.record = self._begin_record(row, name, worker, due_ms, started_ms)
             if self._runs + len(runs) < _RUNS_MAX:  # A consumer takes at most half of the room that others leave.
                 self._runs += 1
                 runs[position] = run
@@ -204,10 +211,18 @@ class JobCounter:
         return jobs.names[key]
 
     # --- outcomes ---
-    def on_settled(self, command: Ack | Nack | Reject) -> None:
-        """End the runs that a command names. If it is never committed, the next run of those jobs counts as well."""
-        if not (runs := self.running.get((command.caller.queue_key(command.queue), command.caller.consumer))):
-            return
+    def watch_settlement(self, command: Ack | Nack | Reject, on_outcome: OnOutcome) -> OnOutcome:
+        """End the runs that a command names, and return its callback.
+
+        If it is never committed, the next run of those jobs counts as well. Resumable runs therefore await the commit.
+        """
+        if runs := self.running.get((command.caller.queue_key(command.queue), command.caller.consumer)):
+            if _are_resumable(runs):
+                return partial(_call_if_committed, partial(self._end_settled, command, runs), on_outcome)
+            self._end_settled(command, runs)
+        return on_outcome
+
+    def _end_settled(self, command: Ack | Nack | Reject, runs: dict[int, _Run]) -> None:
         is_ack, is_reject = type(command) is Ack, isinstance(command, Reject)
         now_s, has_run = self._clock.monotonic_s(), not (isinstance(command, Nack) and command.undelivered)
         for position in _list_candidates(command.ranges, runs):
@@ -225,20 +240,31 @@ class JobCounter:
         if run.history:
             self._record(run, outcome, error)
 
-    def on_close(self, queue: QueueKey, holder: bytes, *, is_broken: bool) -> None:
-        """End the runs of a consumer whose messages are requeued. Only a broken connection fails them (N-5)."""
-        runs = self.running.pop((queue, holder), {})
-        self._runs -= len(runs)
+    def watch_close(self, queue: QueueKey, holder: bytes, on_closed: OnOutcome, *, is_broken: bool) -> OnOutcome:
+        """End the runs of a consumer whose messages are requeued, and return the callback of that command.
+
+        Only a broken connection fails them (N-5).
+        """
+        if not (runs := self.running.pop((queue, holder), None)):
+            return on_closed
         due_s = (
             self._clock.monotonic_s() + ETA_MARGIN_MS / 1000 if self._machine().tracks_held_jobs(queue) else math.inf
         )
         started = sum([run.began_s <= due_s for run in runs.values()])
-        are_spared = is_broken and runs and self._machine().spares_lost_messages(queue, holder, started)
-        for run in runs.values():
-            if is_broken:
-                self._end(run, REQUEUED if are_spared or run.began_s > due_s else run.nacked, _WORKER_LOST)
-            else:
-                self._record(run, UNKNOWN, _WORKER_LEFT)
+        are_spared = is_broken and self._machine().spares_lost_messages(queue, holder, started)
+
+        def end() -> None:
+            self._runs -= len(runs)
+            for run in runs.values():
+                if is_broken:
+                    self._end(run, REQUEUED if are_spared or run.began_s > due_s else run.nacked, _WORKER_LOST)
+                else:
+                    self._record(run, UNKNOWN, _WORKER_LEFT)
+
+        if _are_resumable(runs):
+            return partial(_call_if_committed, end, on_closed)
+        end()
+        return on_closed
 
     def on_resume(self, queue: QueueKey, former: bytes, holder: bytes) -> None:
         """Let the runs of a consumer's earlier session continue."""
@@ -278,7 +304,8 @@ class JobCounter:
         """Record the runs that outlast this member, and append all records."""
         while self.running:
             for run in self.running.popitem()[1].values():
-                self._record(run, UNKNOWN, _STOPPED)
+                if not run.is_resumable:
+                    self._record(run, UNKNOWN, _STOPPED)
         await self.recorder.stop()
 
     # --- the retries of frameworks ---
@@ -331,8 +358,10 @@ class JobCounter:
         """End the runs whose leases are gone, and forget the queues without figures. Make room for new names."""
         machine = self._machine()
         for (queue, holder), runs in list(self.running.items()):
-            if len(runs) > machine.count_leased(queue, holder):
-                for position in runs.keys() - machine.leased_positions(queue, holder):
+            if _are_resumable(runs) and machine.session_caller(holder) is None:
+                runs.clear()  # The member to which their worker has moved records them.
+            elif len(runs) > machine.count_leased(queue, holder):
+                for position in runs.keys() - machine.lease_starts_ms(queue, holder):
                     self._end(runs.pop(position), UNKNOWN, _LEASE_ENDED)
             if not runs:
                 del self.running[queue, holder]
@@ -352,6 +381,16 @@ class JobCounter:
             jobs.names = {
                 name: each for name, each in jobs.names.items() if not each.is_idle or id(each.totals) in busy
             }
+
+
+def _are_resumable(runs: dict[int, _Run]) -> bool:
+    return bool(runs) and next(iter(runs.values())).is_resumable
+
+
+def _call_if_committed(call: Callable[[], None], on_outcome: OnOutcome, outcome: Outcome) -> None:
+    if isinstance(outcome, AckResult | Done):
+        call()
+    on_outcome(outcome)
 
 
 def _list_candidates(ranges: Sequence[PositionRange], runs: dict[int, _Run]) -> Iterable[int]:

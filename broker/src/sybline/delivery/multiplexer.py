@@ -5,7 +5,7 @@ the same commit, and can use the prefetch credit that an ack in that commit free
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -175,7 +175,7 @@ class Multiplexer:
         elif isinstance(command, _NAMES_MESSAGES):
             weight += len(command.ranges)
             if self.jobs.running and not isinstance(command, FreeUniqueKeys):
-                self.jobs.on_settled(command)
+                on_outcome = self.jobs.watch_settlement(command, on_outcome)
         self._commands.add(command, on_outcome, deadline_s, 1 + weight)
         self._submitted += 1
         if self._submitted == _BUSY_COMMANDS:
@@ -185,12 +185,19 @@ class Multiplexer:
             self._submitted, self._counted_since_s = 0, now_s
         self.request_flush()
 
-    def on_sent(self, queue: QueueKey, holder: Caller, rows: Rows, on_held: OnOutcome = ignore) -> None:
+    def on_sent(
+        self,
+        queue: QueueKey,
+        holder: Caller,
+        rows: Rows,
+        on_held: OnOutcome = ignore,
+        starts_ms: Mapping[int, int] | None = None,
+    ) -> None:
         """Count the jobs that a consumer is about to receive, and mark those that it will merely hold (N-12).
 
         If a mark is lost, its job counts as running, and only its probation keeps it from stopping others.
         """
-        self.jobs.on_sent(queue, holder.consumer, rows)
+        self.jobs.on_sent(queue, holder.consumer, rows, starts_ms)
         machine, reader = self._machine(), self._reader
         if not machine.tracks_held_jobs(queue):
             return

@@ -38,6 +38,7 @@ from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.job_producers import Producer, ProducerPool
+from sybline.client.job_resuming import Resumer, read_resume_options
 from sybline.dramatiq.connections import connect, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (
@@ -50,6 +51,8 @@ from sybline.dramatiq.headers import (
 )
 from sybline.dramatiq.middleware import JobMiddleware
 from sybline.dramatiq.orphans import watch_orphans
+from sybline.dramatiq.resumable_consumer import ResumableConsumer
+from sybline.dramatiq.resuming import PikaResumingConnection, open_lease_channel
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
@@ -97,6 +100,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
         send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. Default: no limit.
+        silence_timeout: Seconds after which a worker leaves a silent member. Default: 5.
+        resume_grace: Seconds for which a member keeps a worker's messages after its connection was reset. The messages
+            of a killed worker return so much later. Default: 0.
         spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
         queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
             queues, and removes those that are no longer given.
@@ -110,16 +116,25 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         history: str | timedelta | int | None = None,
         queues: Mapping[str, Mapping[str, object]] | None = None,
         send_timeout: float | timedelta | None = None,
+        silence_timeout: float | str | timedelta | None = None,
+        resume_grace: float | str | timedelta | None = None,
         spread_unknown: bool = False,
         **options: Any,
     ) -> None:
         self._send_timeout_s, self._producers = read_send_timeout(send_timeout), ProducerPool()
         self._history_ms = read_history_ms(history)
+        self._resume_options = read_resume_options(silence_timeout, resume_grace)
+        self._resumers: dict[int, Resumer] = {}  # By process, because a fork must not take its parent's messages.
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
         self.send_exceptions, self.spread_unknown = send_exceptions, spread_unknown
         self._job_options: dict[str, JobOptions] = {}
         self.add_middleware(JobMiddleware())
+
+    @property
+    def _resumer(self) -> Resumer:
+        resumer = Resumer(self._resume_options, lambda: PikaResumingConnection(self._list_members()))
+        return self._resumers.setdefault(os.getpid(), resumer)
 
     def declare_actor(self, actor: Any) -> None:
         self._job_options[actor.actor_name] = JobOptions(actor.actor_name, actor.fn, actor.options)
@@ -232,6 +247,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             if publish.is_duplicate:
                 self._record_as_skipped(args[0])
             return
+        if signal == "worker_shutdown" and (resumer := self._resumers.pop(os.getpid(), None)) is not None:
+            resumer.close()
         if signal in ("process_message", "skip_message") and kwargs.get("exception") is None:
             self._free_key_before_result(args[0])
         with _publishing(None):
@@ -274,10 +291,16 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self.declare_queue(queue_name, ensure=True)
         if queue_name == q_name(queue_name):  # A delay queue holds only the messages of earlier senders.
             self._set_job_defaults(queue_name)
-        consumer = self._connect(partial(super().consume, queue_name, prefetch, timeout))
-        watch_of(consumer.connection)
+        resumer = self._resumer
+        with resumer.connecting():
+            consumer = self._connect(partial(super().consume, queue_name, prefetch, timeout))
+        watch = watch_of(consumer.connection)
+        if resumer.options.silence_s:
+            watch.set_worker_limit(resumer.options.silence_s)
         if queue_name == q_name(queue_name):
-            watch_orphans(consumer)
+            watch_orphans(consumer, resumer.leases)
+        if is_worker_consumer.get() and (channel := open_lease_channel(consumer.connection)) is not None:
+            return ResumableConsumer(consumer, resumer, channel, prefetch)
         return ActorConsumer(consumer)
 
     def _name_connections(self) -> None:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -11,9 +12,11 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
 
-from sybline.amqp_codec.extensions import NACK_REASONS_PROPERTY, PING_CAPABILITY
+from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.client import job_failover
+from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send
+from sybline.client.job_resuming import new_client_properties
 
 T = TypeVar("T")
 CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.
@@ -34,8 +37,7 @@ def connect(members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
         if chosen.stack_timeout == chosen.DEFAULT_STACK_TIMEOUT:
             chosen.stack_timeout = CONNECT_S if send.connect_timeouts < job_failover.SPARE_CONNECTS else _LAST_CONNECT_S
         chosen.stack_timeout, chosen.connection_attempts = job_failover.shortest(chosen.stack_timeout, limit_s), 1
-        chosen.client_properties = {**(chosen.client_properties or {}), PING_CAPABILITY: True}
-        chosen.client_properties[NACK_REASONS_PROPERTY] = True
+        chosen.client_properties = {**(chosen.client_properties or {}), **new_client_properties()}
         try:
             return open_with(chosen)
         except AMQPConnectorStackTimeout as error:
@@ -60,7 +62,9 @@ class ConnectionWatch:
         self._inner = inner = connection._impl  # The blocking one defers callbacks until its wait has ended.
         has_pings = inner.server_properties.get("capabilities", {}).get(PING_CAPABILITY)
         ping = partial(inner._send_frame, Heartbeat()) if has_pings else None
-        self._watch = SilenceWatch(_address(inner.params), ping)
+        self.address = _address(inner.params)
+        self.keeps_socket = False  # A successor takes the leases over, and then ends the socket.
+        self._watch = SilenceWatch(self.address, ping)
         self._received, self._unwritten = inner.bytes_received, 0
         inner.add_on_connection_blocked_callback(partial(self._set_blocked, True))
         inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))
@@ -68,6 +72,17 @@ class ConnectionWatch:
 
     def _set_blocked(self, is_blocked: bool, _connection: Any, frame: Any) -> None:
         self._watch.on_blocked(frame.method.reason if is_blocked else None)
+
+    def set_worker_limit(self, seconds: float) -> None:
+        """Set how long the member of a consumer may be silent."""
+        self._watch.worker_limit_s = seconds
+
+    def terminate(self, why: str) -> None:
+        """Have the connection fail at its next wait."""
+        descriptor = self._inner._transport._sock.fileno()
+        self._inner._terminate_stream(StreamLostError(why))
+        if self.keeps_socket:  # pika has left its loop by now, and would shut the socket down next.
+            release_descriptor(descriptor)
 
     def on_response(self) -> None:
         """Note that the member has answered a publish."""
@@ -86,7 +101,7 @@ class ConnectionWatch:
         try:
             self._watch.check(job_failover.SENDER_TICK_S, current_send.get())
         except (ConnectionError, SendTimeoutError) as error:
-            inner._terminate_stream(StreamLostError(str(error)))
+            self.terminate(str(error))
         else:
             inner.ioloop.call_later(job_failover.SENDER_TICK_S, self._tick)
 
@@ -97,3 +112,12 @@ def watch_of(connection: Any) -> ConnectionWatch:
         connection.sybline_watch = ConnectionWatch(connection)
     watch: ConnectionWatch = connection.sybline_watch
     return watch
+
+
+def abandon(connection: Any) -> None:
+    """Free a blocking connection without a close, for which its member would requeue the unacked messages."""
+    if connection.is_open:
+        watch_of(connection).terminate("the worker has given it up")
+        with suppress(AMQPConnectionError):
+            while connection.is_open:
+                connection.process_data_events(0)

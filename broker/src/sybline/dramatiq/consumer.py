@@ -42,7 +42,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             yield delivery
 
     def __next__(self) -> Any:
-        if (message := next(self._inner)) is None:
+        if (message := self._receive()) is None:
             return None
         message.sybline_headers = self._delivery[1].headers or {}
         if UNIQUE_EXPIRES_HEADER in message.sybline_headers and remaining_age_ms(self.broker, message) == 0:
@@ -55,6 +55,9 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
                 return None if self._postpone(message, error) else message
         return message
 
+    def _receive(self) -> Any:
+        return next(self._inner)
+
     def _postpone(self, message: Any, error: Exception) -> bool:
         """Let the message of an unknown actor return later. Return False if it has waited long enough."""
         text = describe_error(error) if self.broker.send_exceptions else ""
@@ -66,12 +69,15 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             raise ConnectionClosed(lost) from None
         except AMQPChannelError as failure:
             log.warning("The actor %s is unknown, and its message cannot be delayed: %r", message.actor_name, failure)
-            self.known_tags.remove(message._tag)
-            self.connection.call_later(unknown_jobs.HOLD_S, partial(self.channel.basic_nack, message._tag))
+            self.connection.call_later(unknown_jobs.HOLD_S, partial(self._requeue, message))
         else:
             log.warning("The actor %s is unknown, so its message returns in %g s", message.actor_name, delay_s)
             self.ack(message)
         return True
+
+    def _requeue(self, message: Any) -> None:
+        self.known_tags.discard(message._tag)
+        self.channel.basic_nack(message._tag)
 
     def _count_ready(self) -> int:
         return int(self.channel.queue_declare(self.queue_name, passive=True).method.message_count)
@@ -89,8 +95,15 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._inner.ack(message)
 
     def nack(self, message: Any) -> None:
-        if self.broker.send_exceptions and message._exception is not None and message._tag in self.known_tags:
-            arguments = extensions.error_arguments(message._tag, describe_error(message._exception))
+        self._nack(message, self._describe_error(message))
+
+    def _describe_error(self, message: Any) -> str:
+        has_text = self.broker.send_exceptions and message._exception is not None
+        return describe_error(message._exception) if has_text else ""
+
+    def _nack(self, message: Any, text: str) -> None:
+        if text and message._tag in self.known_tags:
+            arguments = extensions.error_arguments(message._tag, text)
             declare = partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
             try:
                 self.connection.add_callback_threadsafe(declare)

@@ -8,6 +8,7 @@ from dramatiq import Message, MessageProxy
 from dramatiq.results import ResultFailure, ResultMissing, Results
 
 from sybline.amqp_codec.extensions import ORPHANS_CAPABILITY, ORPHANS_QUEUE, orphan_arguments
+from sybline.client.job_leases import WorkerLeases
 from sybline.dramatiq.headers import is_worker_consumer
 from sybline.jobs import orphans
 
@@ -18,7 +19,7 @@ class WorkerLostError(Exception):
     """The stored exception of such a message."""
 
 
-def watch_orphans(consumer: Any) -> None:
+def watch_orphans(consumer: Any, leases: WorkerLeases) -> None:
     """Poll on the channel of dramatiq's consumer, for as long as that is open."""
     channel, connection, broker = consumer.channel, consumer.connection, consumer.broker
     stores = [each for each in broker.middleware if isinstance(each, Results)]
@@ -33,8 +34,13 @@ def watch_orphans(consumer: Any) -> None:
             declare()
             connection.call_later(orphans.POLL_S, poll)
 
-    def on_return(_channel: Any, method: Any, _properties: Any, body: bytes) -> None:
-        if method.exchange == ORPHANS_QUEUE and _store_failure(broker, stores, body) and channel.is_open:
+    def on_return(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        store_failure = partial(_store_failure, broker, stores, body)
+        if (
+            method.exchange == ORPHANS_QUEUE
+            and leases.end_orphan(properties.headers, store_failure)
+            and channel.is_open
+        ):
             declare(arguments=orphan_arguments(method.routing_key, method.reply_text))
 
     channel.add_on_return_callback(on_return)

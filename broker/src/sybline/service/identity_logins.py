@@ -188,15 +188,15 @@ class JwtAndCertificateLogins:
             await self._log.propose(CloseSession(caller), deadline_s=call.remaining_s())
 
     def build_open_session_command(
-        self, proof: VerifiedIdentity, info: ConnectionInfo, vhost: int, consumer: bytes
+        self, proof: VerifiedIdentity, info: ConnectionInfo, vhost: int, consumer: bytes, own: bytes
     ) -> OpenIdentitySession:
-        """Return the command that opens a connection's session. The session id is stored in place of a token hash."""
+        """Return the command that opens a connection's session. `own` is stored in place of a token hash."""
         valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
-        return OpenIdentitySession(proof.login, valid_ms, consumer, consumer, _FOREVER_MS, b"", info, vhost)
+        return OpenIdentitySession(proof.login, valid_ms, own, consumer, _FOREVER_MS, b"", info, vhost)
 
-    async def renew_connection_token(self, call: Call, token: str) -> VerifiedIdentity:
+    async def renew_connection_token(self, call: Call, token: str, own: bytes) -> VerifiedIdentity:
         """Give the caller's connection the expiry and the permissions of a newer JWT of its subject (J-4)."""
-        proof, own = await self.verify_token(call, token), call.caller.consumer
+        proof = await self.verify_token(call, token)
         valid_ms = _FOREVER_MS if proof.outlives_token else self._remaining_validity_ms(proof)
         await self._propose(call, proof, OpenIdentitySession(proof.login, valid_ms, own, b"", _FOREVER_MS, own))
         return proof

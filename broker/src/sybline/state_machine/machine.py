@@ -136,6 +136,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.AnnouncePriority: subscriptions.decide_announce_consumers,
     commands.Subscribe: subscriptions.decide_subscribe,
     commands.Unsubscribe: subscriptions.decide_unsubscribe,
+    commands.TakeOverQueue: subscriptions.decide_take_over_queue,
     commands.RenewSubscriptions: subscriptions.decide_renew_subscriptions,
     commands.Ack: acks.decide_ack,
     commands.Nack: acks.decide_nack,

@@ -57,7 +57,7 @@ _LOGIN_FAILURES: Final = Family(
     "sybline_login_failures_total", "counter", "Rejected passwords, tokens and certificates."
 )
 _RESUMES: Final = Family(
-    "sybline_consumer_resumes_total", "counter", "gRPC consumers that continued an earlier RPC on this member."
+    "sybline_consumer_resumes_total", "counter", "Consumers that continued an earlier RPC or AMQP connection here."
 )
 _ISSUER_UP: Final = Family(
     "sybline_token_issuer_up", "gauge", "1 if the last refresh of an issuer's keys succeeded. Only with an issuer."

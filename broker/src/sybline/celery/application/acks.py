@@ -80,7 +80,8 @@ class AckQueue:
 class Keepalive:
     """A thread that sends heartbeats and acks while the loop is blocked by a task or a shutdown.
 
-    It starts at its first use, so a prefork worker has no thread while it forks.
+    It also watches the member of a resumable connection, since the loop may be waiting for that member on another one.
+    It starts at its first use.
     """
 
     def __init__(self, acks: AckQueue) -> None:
@@ -100,11 +101,16 @@ class Keepalive:
                 return write(*values, **options)
 
         patches.FRAME_WRITER.apply(connection, write_alone)
-        self._connections = [*(each for each in self._connections if each.connected), connection]
+        with self._lock:
+            self._connections = [*(each for each in self._connections if each.connected), connection]
 
     def begin(self) -> None:
         """Take over from the loop."""
         self._blocks += 1
+        self.start()
+
+    def start(self) -> None:
+        """Start the thread, unless it is running."""
         if self._thread.ident is None:
             self._thread.start()
 
@@ -126,15 +132,23 @@ class Keepalive:
     def _run(self) -> None:
         while not self._closed.wait(_TICK_S):
             with self._lock:
-                if self._blocks and not self._closed.is_set():
-                    self._acks.flush_outside_loop()
-                    self._send_heartbeats()
+                if not self._closed.is_set():
+                    self._tick(is_blocked=self._blocks > 0)
 
-    def _send_heartbeats(self) -> None:
-        for connection in [each for each in self._connections if each.connected]:
-            connection.last_heartbeat_received = monotonic()  # Nothing reads those of the broker meanwhile.
+    def _tick(self, *, is_blocked: bool) -> None:
+        if is_blocked:
+            self._acks.flush_outside_loop()
+        for connection in self._connections:
+            is_resumable = getattr(connection, "on_lost", None) is not None
             try:
-                connection.heartbeat_tick()
-            except connection.connection_errors as error:
-                log.warning("A connection to the broker is lost, so running tasks may run again: %r", error)
+                if is_resumable:
+                    connection.check_unread(_TICK_S, may_ping=is_blocked)
+                if is_blocked and connection.connected:
+                    connection.last_heartbeat_received = monotonic()  # Nothing reads those of the broker meanwhile.
+                    connection.heartbeat_tick()
+            except (ValueError, *connection.connection_errors) as error:  # A closed socket has no descriptor.
                 self._connections = [each for each in self._connections if each is not connection]
+                if is_resumable:
+                    connection.lose()
+                else:
+                    log.warning("A connection to the broker is lost, so running tasks may run again: %r", error)

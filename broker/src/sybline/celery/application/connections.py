@@ -1,8 +1,10 @@
 """Lets the `amqp://` connections of an application with `setup` leave a silent member (ADR-0065)."""
 
+import fcntl
 import math
 import os
-import selectors
+import sys
+import termios
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
@@ -14,11 +16,12 @@ from amqp.exceptions import AMQPError, RecoverableChannelError, RecoverableConne
 from kombu.exceptions import OperationalError
 from kombu.utils.url import parse_url
 
-from sybline.amqp_codec.extensions import NACK_REASONS_PROPERTY, PING_CAPABILITY
+from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client import job_failover
 from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+from sybline.client.job_resuming import new_client_properties
 
 
 class BlockedWriteError(TimeoutError):
@@ -99,8 +102,7 @@ def _address(host: str | None, port: int | None) -> str:
 
 def _create_connection(chosen: Any, address: str, limit_s: float, **options: Any) -> Any:
     options["connect_timeout"] = shortest(options["connect_timeout"], limit_s)
-    options["client_properties"] = {**(options.get("client_properties") or {}), PING_CAPABILITY: True}
-    options["client_properties"][NACK_REASONS_PROPERTY] = True
+    options["client_properties"] = {**(options.get("client_properties") or {}), **new_client_properties()}
     connection = chosen(**options)
     connection.address, connection.process = address, os.getpid()
     return connection
@@ -134,8 +136,13 @@ class WatchedConnection(Extension):
     read_timeout: float | None
     server_capabilities: dict[str, Any]
     sock: Any
+    on_lost: Callable[[], None] | None = None  # If it is set, a successor takes its leases over, and ends its socket.
+    _is_lost = False
+    _transport: Any
     _loop_timer: Any = None
     _alarm = ""
+    _heard = (0, 0)  # The frames that were read, and the bytes that were not, at the last `check_unread`.
+    _unheard_s = 0.0
 
     @cached_property
     def watch(self) -> SilenceWatch:
@@ -162,6 +169,7 @@ class WatchedConnection(Extension):
 
     def drain_events(self, timeout: float | None = None) -> None:
         """Wait for a method. Heartbeats do not restart the timeout, because our pings cause some."""
+        self._raise_if_lost()
         send = current_send.get()
         if not self.on_open.ready:
             self._inherited.drain_events(timeout if send is None else shortest(timeout, send.remaining_s()))
@@ -197,7 +205,9 @@ class WatchedConnection(Extension):
                 if error.errno is not None or frames != self.bytes_recv:  # It is the kernel's, or a callback's.
                     raise
             left_s -= waited_s
-            self._check(self.watch.check, waited_s, send)
+            self._raise_if_lost()
+            consumes = any(getattr(each, "callbacks", None) for each in (self.channels or {}).values())
+            self._check(partial(self.watch.check, consumes=consumes), waited_s, send)
         raise TimeoutError("timed out")
 
     def _read_frame(self, timeout_s: float) -> bool:
@@ -222,17 +232,40 @@ class WatchedConnection(Extension):
             if self.connected and self.sock.fileno() in loop.readers:
                 self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
                 # During a warm shutdown, Celery 5.6 and later fire the timers, but no longer read the member's answers.
-                if not self._has_unread_bytes():
+                if not self._count_unread_bytes():
+                    self._raise_if_lost()
                     self._check(self.watch.check, job_failover.WORKER_TICK_S, None)
 
         if self._loop_timer is not None:
             self._loop_timer.cancel()
         self._loop_timer = loop.call_later(job_failover.WORKER_TICK_S, tick)
 
-    def _has_unread_bytes(self) -> bool:
-        with selectors.PollSelector() as selector:  # The default one needs a descriptor, and there may be none left.
-            selector.register(self.sock, selectors.EVENT_READ)
-            return bool(selector.select(0))
+    def _count_unread_bytes(self) -> int:
+        if (sock := getattr(self._transport, "sock", None)) is None:  # Another thread may have closed it just now.
+            raise ConnectionError("the connection to the broker is closed")
+        return int.from_bytes(fcntl.ioctl(sock, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+    def check_unread(self, waited_s: float, *, may_ping: bool) -> None:
+        """Watch the member from another thread, without reading. Raise ConnectionError once it is silent.
+
+        The member sends heartbeats by itself for a while. `may_ping` says that the loop does not use the socket.
+        """
+        before, self._heard = self._heard, (self.bytes_recv, self._count_unread_bytes())
+        self._unheard_s = self._unheard_s + waited_s if self._heard == before else 0.0
+        if self._unheard_s >= (limit_s := self.watch.worker_limit_s):
+            raise self.watch.leave(f"it has been silent for {limit_s:g} seconds")
+        if may_ping and self._unheard_s >= limit_s / 2:
+            self._inherited.send_heartbeat()
+
+    def lose(self) -> None:
+        """Give the connection up, from any thread. The worker's loop then fails, and reconnects."""
+        if self.on_lost is not None:
+            self._is_lost = True
+            self.on_lost()
+
+    def _raise_if_lost(self) -> None:
+        if self._is_lost:
+            raise ConnectionError(f"the connection to the broker at {self.address} was lost")
 
     def drop_after_write(self) -> None:
         """Drop the connection, which may be in the middle of a frame, after reading whether there is an alarm."""
@@ -243,9 +276,12 @@ class WatchedConnection(Extension):
         self.collect()
 
     def collect(self) -> None:
+        if not self.is_inherited:
+            self.lose()
         if self.connected:
             with suppress(OSError):
-                if self.is_inherited:  # py-amqp's shutdown would end the parent's connection.
+                # py-amqp's shutdown would end the parent's connection, or requeue the running tasks.
+                if self.is_inherited or self._is_lost:
                     release_descriptor(self.sock.fileno())
                 self.sock.settimeout(0)  # TLS would wait for the member's last word.
         self._inherited.collect()

@@ -5,10 +5,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from celery import VERSION, bootsteps
-from celery.concurrency import prefork, solo
+from celery import bootsteps
+from celery.concurrency import solo
 from celery.exceptions import NotRegistered
-from celery.worker import state
 from kombu.common import ignore_errors
 from kombu.message import Message
 
@@ -18,8 +17,8 @@ from sybline.celery.application.background import BackgroundCalls
 from sybline.celery.application.given_up import fail_message
 from sybline.celery.application.job_queues import JobQueues, is_temporary
 from sybline.celery.application.requests import JobRequest, current_consumer
+from sybline.celery.application.resuming import ResumingConsumer
 from sybline.celery.application.slots import Slots, reduces_prefetch
-from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
@@ -41,9 +40,9 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def start(self, consumer: Any) -> None:
         if (link := link_of(consumer.connection)) is not None:
             link.check_broker(consumer.connection.default_channel)
-        _drop_forgotten_requests(consumer)
         consumer.background.start()
         consumer.slots = Slots(consumer)
+        consumer.start_resumable_channel()
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if isinstance(link, AmqpLink) and consumer.hub is None:
             _report_lost_connection(consumer.connection)
@@ -52,14 +51,6 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
         consumer.job_queues.withheld.clear()
         consumer.unknown_tasks.stop()
         consumer.background.stop()
-
-
-def _drop_forgotten_requests(consumer: Any) -> None:
-    """Before Celery 5.6, prefork never reports the end of a lost connection's tasks. They would keep their slots."""
-    if VERSION[:2] < (5, 6) and consumer.hub is not None and isinstance(consumer.pool, prefork.TaskPool):
-        for request in tuple(state.active_requests):
-            if request.hostname == consumer.hostname:
-                state.active_requests.discard(request)
 
 
 def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
@@ -80,7 +71,7 @@ def _report_lost_connection(connection: Any) -> None:
     patches.DRAIN_EVENTS.apply(connection, drain_if_connected)
 
 
-class JobConsumer(StoppingConsumer):
+class JobConsumer(ResumingConsumer):
     """A mixin for the class that `worker_consumer` names."""
 
     app: Any
@@ -112,7 +103,7 @@ class JobConsumer(StoppingConsumer):
         return self._inherited.connect()
 
     def ensure_connected(self, conn: Any) -> Any:
-        connection = self._inherited.ensure_connected(conn)
+        connection = super().ensure_connected(conn)
         if isinstance(self.link, AmqpLink):
             self.keepalive.watch(connection.connection)
         return connection

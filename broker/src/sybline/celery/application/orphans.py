@@ -27,7 +27,8 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
 
         def end(message: Any, on_done: Callable[[], None]) -> None:
             message.accept = tasks.accept
-            if end_orphan(consumer.app, message):
+            store_failure = partial(end_orphan, consumer.app, message)
+            if consumer.resumer.leases.end_orphan(message.headers, store_failure):
                 send(on_done)
 
         def send(operation: Callable[[], None]) -> None:

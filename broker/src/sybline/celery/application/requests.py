@@ -20,6 +20,7 @@ from sybline.celery.application import given_up, result_keys
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.exception_chains import chain_of
+from sybline.celery.links import lease_of
 from sybline.celery.mixins import Extension
 from sybline.util.error_texts import describe_error
 
@@ -41,6 +42,7 @@ class JobRequest(Extension):
     message: Any
     expires: Any
     acknowledged: bool
+    time_start: float | None
     store_errors: bool
     request_dict: dict[str, Any]
 
@@ -50,8 +52,15 @@ class JobRequest(Extension):
             self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
         self._job_consumer = current_consumer.get()
         self._job_queue = self._job_consumer.job_queue_of(self.message)
+        if (lease := lease_of(self.message)) is not None:
+            lease.job = self
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the task has started or ended, so that it gets a verdict whatever becomes of its connection."""
+        return bool(self.time_start or self._postponed)
 
     def revoked(self) -> Any:
         if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():

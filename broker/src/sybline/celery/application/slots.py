@@ -8,10 +8,11 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from celery.concurrency import solo
-from celery.worker import state
 from kombu.common import ignore_errors
 
 from sybline.celery.application.defaults import CELERY_MULTIPLIER
+from sybline.celery.application.pooled import list_pooled
+from sybline.celery.links import lease_of
 
 _POLL_S: Final = 0.1  # No signal reports the end of a task to the worker's main process.
 log = logging.getLogger(__name__)
@@ -34,21 +35,20 @@ class Slots:
         self._lock = threading.RLock()  # With some pools, the timer has a thread of its own.
         # The pool solo has one slot, but the prefetch of its concurrency.
         self._excess = self._qos.value - 1 if isinstance(consumer.pool, solo.TaskPool) else 0
-        self._uncounted: WeakSet[Any] = WeakSet()  # The running tasks of lost connections. The broker knows none.
-        if self._is_shared:
+        self._uncounted: WeakSet[Any] = WeakSet()  # The tasks of lost connections, which this channel lacks.
+        if self._is_shared or consumer.can_resume:
             self._use_own_channel()
+        if self._is_shared:
             self._follow_prefetch()
             if not reduces_prefetch(consumer.app):
-                self._uncounted.update(
-                    each for each in tuple(state.active_requests) if each.hostname == consumer.hostname
-                )
+                self._uncounted.update(each for each in list_pooled() if each.hostname == consumer.hostname)
                 self._watch_uncounted()
         elif self._order and consumer.link is not None:
             needed = "Sybline 0.10.0 or later" if self._is_exact else "worker_prefetch_multiplier = 1"
             log.warning("This worker takes from its queues in turn, because queue_order needs %s", needed)
 
     def _use_own_channel(self) -> None:
-        """Slots cover a whole channel, and an application's own consumers may use the default one."""
+        """Slots and receipts cover a whole channel, and an application's own consumers may use the default one."""
         self._channel = self._consumer.connection.channel()
         self._channel.basic_qos(0, self._qos.value, False)
         self._consumer.task_consumer.revive(self._channel)
@@ -64,10 +64,16 @@ class Slots:
         self._qos.callback = set_both
 
     def _watch_uncounted(self) -> None:
-        self._uncounted = WeakSet(each for each in self._uncounted if each in state.active_requests)
+        self._uncounted = WeakSet(
+            each for each in list_pooled() if each in self._uncounted and not self._is_counted(each)
+        )
         self._send()
         if self._uncounted and self._consumer.qos is self._qos:
             self._consumer.timer.call_after(_POLL_S, self._watch_uncounted)
+
+    def _is_counted(self, request: Any) -> bool:
+        """Return whether a task was delivered again, on this channel."""
+        return (lease := lease_of(request.message)) is not None and lease.is_on(getattr(self._channel, "leased", None))
 
     @contextmanager
     def withheld(self) -> Iterator[None]:

@@ -22,6 +22,7 @@ from sybline.state_machine.versions import (
     NUMBERED_PUBLISHES,
     OWN_UNIQUE_RULES,
     RESUMED_CONSUMERS,
+    RESUMED_WORKERS,
     SCHEDULES,
     Stored,
 )
@@ -317,6 +318,15 @@ class ResumeConsumer(Command, frozen=True, tag=98):
     fields_since: ClassVar = {"timeout_ms": CONSUMER_TIMEOUTS}
 
 
+class TakeOverQueue(Command, frozen=True, tag=118):
+    """Move an exclusive queue to the caller from another connection of the same worker (T-16)."""
+
+    caller: Caller
+    queue: str
+    former: bytes  # The session of that connection. Nothing changes if the queue has another owner by now.
+    since = RESUMED_WORKERS
+
+
 class Tick(Command, frozen=True, tag=6):
     """Run due timers: expire leases, sessions and messages, and release delayed messages. The leader proposes it."""
 
@@ -333,6 +343,7 @@ MessageCommand: TypeAlias = (
     | Renew
     | RenewAll
     | ResumeConsumer
+    | TakeOverQueue
     | AnnounceConsumers
     | AnnouncePriority
     | Subscribe

@@ -167,15 +167,16 @@ class DeliveryReads:
         found = self._state.queues.get(queue)
         return found.holdings[consumer].messages if found is not None and consumer in found.holdings else 0
 
-    def leased_positions(self, queue: QueueKey, consumer: bytes) -> Iterator[int]:
-        """Yield the ids of the messages that `count_leased` counts, without visiting those of other consumers."""
-        found = self._state.queues.get(queue)
+    def lease_starts_ms(self, queue: QueueKey, consumer: bytes) -> dict[int, int]:
+        """Map the ids of the messages that `count_leased` counts to the log times at which their leases began."""
+        found, starts_ms = self._state.queues.get(queue), dict[int, int]()
         if found is None or consumer not in found.holdings:
-            return
+            return starts_ms
         for first in found.holdings[consumer].deadlines:
             span = found.leased.at(first)
             assert span is not None, "a holding names only leased ranges"
-            yield from map(found.moves.message_id_of, range(first, span.end))
+            starts_ms |= dict.fromkeys(map(found.moves.message_id_of, range(first, span.end)), span.since_ms)
+        return starts_ms
 
     def spares_lost_messages(self, queue: QueueKey, consumer: bytes, messages: int) -> bool:
         """Return whether the loss of a consumer with this many running messages would fail none of them (N-11)."""

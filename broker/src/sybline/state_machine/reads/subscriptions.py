@@ -119,6 +119,28 @@ class SubscriptionReads:
         session = self._state.sessions.get(consumer)
         return session is not None and session.connection is not None and bool(session.tokens)
 
+    def is_worker_connection(self, connection: bytes) -> bool:
+        """Return whether an open connection belongs to a worker that resumes (T-16)."""
+        return bool(subscriptions.find_worker(self._state, connection))
+
+    def are_of_one_worker(self, connection: bytes, other: bytes) -> bool:
+        """Return whether two open connections belong to the same worker process (T-16)."""
+        return subscriptions.are_of_one_worker(self._state, connection, other)
+
+    def session_of_token(self, token: bytes) -> Caller | None:
+        """Return the session that has a token, or None if it has ended."""
+        session = self._state.sessions.of_token(token)
+        return None if session is None else Caller(session.user, session.consumer)
+
+    def leases_of_connection(self, connection: bytes) -> list[tuple[bytes, str]]:
+        """Return the session and the queue's name of each consumer of a connection that may have leases."""
+        holders = [each.consumer for each in self._state.sessions.children_of(connection)]
+        return [(each, queue.name) for each in holders for queue in self._state.holders.get(each, {}).values()]
+
+    def queues_of_connection(self, connection: bytes) -> list[QueueKey]:
+        """Return the queues that are exclusive to a connection (F-11)."""
+        return [each.key for each in self._state.connection_queues.get(connection, {}).values()]
+
     def connection_of(self, consumer: bytes) -> listing.ListedConnection | None:
         """Return the open connection of the session with id `consumer`, or that of its parent session."""
         return listing.connection_of(self._state, consumer)

@@ -10,9 +10,17 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.commands import AnnounceConsumers, Caller, RenewSubscriptions, Subscribe, Unsubscribe
+from sybline.state_machine.accounts import lineage
+from sybline.state_machine.commands import (
+    AnnounceConsumers,
+    Caller,
+    RenewSubscriptions,
+    Subscribe,
+    TakeOverQueue,
+    Unsubscribe,
+)
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.permissions.access import decide
+from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues import deletion, removal
 from sybline.state_machine.queues.queue import Queue
@@ -78,6 +86,45 @@ def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decisi
         return Done()
 
     return change
+
+
+def decide_take_over_queue(state: State, meta: Meta, command: TakeOverQueue) -> Decision:
+    """Handle TakeOverQueue. The former connection's subscriptions end, and even an auto-delete queue stays."""
+    caller, former = command.caller, command.former
+    if (rejected := authenticate(state, caller)) is not None:
+        return rejected
+    queue = state.find_queue(caller, command.queue)
+    if queue is None or queue.number not in state.connection_queues.get(former, ()) or former == caller.consumer:
+        return Done(changed=False)
+    if not are_of_one_worker(state, caller.consumer, former) or _subscribers(queue).declared_by != caller.account:
+        return Rejected(Reason.QUEUE_LOCKED, queue.name)
+
+    def change() -> AnyReply:
+        queue.mark_dirty()
+        subscribers = _subscribers(queue)
+        for consumer in sorted(subscribers.by_consumer):
+            state.drop_subscription(consumer)
+            subscribers.remove(consumer)
+        del state.connection_queues[former][queue.number]
+        if not state.connection_queues[former]:
+            del state.connection_queues[former]
+        subscribers.connection = caller.consumer
+        state.connection_queues.setdefault(caller.consumer, {})[queue.number] = queue
+        restart_idle_timer(state, queue)
+        return Done()
+
+    return change
+
+
+def find_worker(state: State, connection: bytes) -> bytes:
+    """Return the worker of an open connection, or b"" if its client does not resume (T-16)."""
+    session = state.sessions.get(connection)
+    return b"" if session is None or session.connection is None else lineage.find_worker(session.tokens)
+
+
+def are_of_one_worker(state: State, connection: bytes, other: bytes) -> bool:
+    """Return whether two open connections belong to the same worker process."""
+    return find_worker(state, connection) == find_worker(state, other) != b""
 
 
 def decide_renew_subscriptions(state: State, meta: Meta, command: RenewSubscriptions) -> Decision:

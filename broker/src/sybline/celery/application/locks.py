@@ -1,0 +1,100 @@
+"""Keeps a worker running while a connection that it has lost, or that of its predecessor, still has its queues.
+
+A member notices a silent connection only after two heartbeat timeouts. Celery would exit at the first error.
+"""
+
+import logging
+import math
+from time import monotonic, sleep
+from typing import Any, Final
+
+from amqp.exceptions import AMQPError, NotFound, ResourceLocked
+from celery import bootsteps
+from celery.worker.consumer import Control
+from kombu import Consumer
+from kombu.exceptions import InconsistencyError
+
+from sybline.celery.links import AmqpLink
+from sybline.celery.mixins import Extension, extend
+
+_RETRY_S: Final = 2.0
+_LOCKED_S_MAX: Final = 150.0  # Two of the default heartbeat timeouts, and a margin.
+_PING_S: Final = 2.0
+_CONFLICTS: Final = (ResourceLocked, NotFound)  # An auto-delete queue goes with the consumer of the lost connection.
+log = logging.getLogger(__name__)
+
+
+class RetryingBlueprint(Extension):
+    """A mixin for the consumer's blueprint, which reconnects once more after such a conflict."""
+
+    _failing_since_s = _failed_at_s = -math.inf
+
+    def start(self, parent: Any) -> None:
+        try:
+            self._inherited.start(parent)
+        except _CONFLICTS as error:
+            if monotonic() - self._failed_at_s > _LOCKED_S_MAX:
+                self._failing_since_s = monotonic()
+            self._failed_at_s = monotonic()
+            is_reconnect = parent.restart_count > 0 and isinstance(parent.link, AmqpLink)
+            if not is_reconnect or self._failed_at_s - self._failing_since_s > _LOCKED_S_MAX:
+                raise
+            sleep(_RETRY_S)
+            raise ConnectionError(f"the lost connection may still have a queue of this worker: {error}") from error
+
+
+class Mailbox(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
+    """Lets a worker run its tasks without remote control, until the queue for that is free."""
+
+    requires = (Control,)
+
+    def include_if(self, consumer: Any) -> bool:
+        return isinstance(consumer.link, AmqpLink)
+
+    def create(self, consumer: Any) -> None:
+        for step in consumer.steps:
+            if isinstance(step, Control):
+                node = extend(step.box.node, _PatientNode)
+                node.worker_consumer, node.reset = consumer, step.box.reset
+
+
+class _PatientNode(Extension):
+    channel: Any
+    hostname: str
+    reset: Any  # Has the node listen again.
+    worker_consumer: Any
+    _has_tried = _is_waiting = False
+
+    def listen(self, channel: Any = None, callback: Any = None) -> Any:
+        is_first, self._has_tried = not self._has_tried, True
+        try:
+            listener = super().listen(channel, callback)  # type: ignore[misc]  # `extend` adds the base
+        except (*_CONFLICTS, InconsistencyError) as error:
+            if is_first and self._has_namesake():
+                raise
+            if not self._is_waiting:
+                log.warning("This worker gets no remote control until a lost connection has freed its queue: %s", error)
+            self._is_waiting, consumer = True, self.worker_consumer
+            consumer.timer.call_after(_RETRY_S, self._retry, (consumer.restart_count,))
+            return Consumer(channel or self.channel, [])
+        self._is_waiting = False
+        return listener
+
+    def _has_namesake(self) -> bool:
+        """Return whether a running worker has the same name, which Celery reports with its error."""
+        consumer = self.worker_consumer
+        try:
+            with consumer.app.connection_for_write() as connection:
+                return bool(consumer.app.control.ping([self.hostname], _PING_S, connection=connection))
+        except AMQPError as error:
+            log.warning("This worker cannot ask whether another one has its name: %s", error)
+            return False
+
+    def _retry(self, restart_count: int) -> None:
+        consumer = self.worker_consumer
+        if (
+            consumer.restart_count == restart_count
+            and consumer.connection
+            and consumer.blueprint.state == bootsteps.RUN
+        ):
+            self.reset()

@@ -1,0 +1,159 @@
+"""The deliveries that a worker process has not settled, whichever connection has them now (ADR-0071)."""
+
+import os
+import socket
+import threading
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final, Literal, TypeAlias
+
+from sybline.amqp_codec.extensions import RECEIPT_HEADER, RESUME_CAPABILITY
+
+# "release" requeues a message that the worker has not started, without a failed attempt.
+Verdict: TypeAlias = Literal["ack", "requeue", "reject", "release"]
+Settle: TypeAlias = Callable[[Verdict, str], object]  # Sends the verdict of one delivery, with its error text.
+# No frame confirms an ack, so a channel remembers this many, or twice as many as the worker has ever had unacked.
+_RECENT_MIN: Final = 1_000
+_UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this many lost channels.
+
+
+class Lease:
+    """A message that the worker has received."""
+
+    __slots__ = ("carriers", "error", "job", "message", "receipt", "settled_at_s", "verdict", "was_sent")
+
+    def __init__(self, receipt: str) -> None:
+        self.receipt, self.message = receipt, _message_of(receipt)
+        # Its deliveries. It has two if its lease has expired on an open connection, and none while it has no channel.
+        self.carriers: list[tuple[LeaseChannel, Settle]] = []
+        self.job: Any = None  # The framework's object, until it is settled.
+        self.error = ""
+        self.verdict: Verdict | None = None
+        self.was_sent = False
+        self.settled_at_s = 0.0
+
+    def is_on(self, channel: "LeaseChannel | None") -> bool:
+        """Return whether the member counts it among the unacked messages of this channel."""
+        return any(each is channel for each, _ in self.carriers)
+
+
+class LeaseChannel:
+    """A channel whose deliveries have receipts."""
+
+    def __init__(self, client_properties: Mapping[str, Any], descriptor: int) -> None:
+        """The arguments describe its connection."""
+        self.number = client_properties[RESUME_CAPABILITY]["connection"]
+        self.is_lost = False
+        self.recent: deque[Lease] = deque()  # The last that were settled on it.
+        # A member requeues the messages of a closed socket at once. So this one stays open until they are taken over.
+        self._socket = socket.socket(fileno=os.dup(descriptor))
+
+    def close_socket(self) -> None:
+        """End the connection, also if a child process has inherited it."""
+        with self._socket, suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+
+class WorkerLeases:
+    """Routes each verdict to the channel that has its message, or keeps it until one does. It is thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._open: dict[str, Lease] = {}  # By message. The prefetch bounds them.
+        self._unconfirmed: OrderedDict[str, Lease] = OrderedDict()  # Their verdicts may have been lost.
+        self._recent_max = _RECENT_MIN
+
+    def list_open(self) -> list[Lease]:
+        with self._lock:
+            return list(self._open.values())
+
+    def end_orphan(self, headers: Mapping[str, Any] | None, store_failure: Callable[[], bool]) -> bool:
+        """Return whether an orphan has a result now. This worker stores no failure if it has run the job itself."""
+        message = _message_of((headers or {}).get(RECEIPT_HEADER, ""))
+        with self._lock:
+            own = self._open.get(message) or self._unconfirmed.get(message)
+        return store_failure() if own is None or own.verdict in ("release", "requeue") else own.verdict is not None
+
+    def receive(self, channel: LeaseChannel, receipt: str, settle: Settle, *, may_start: bool = True) -> Lease | None:
+        """Note a delivery. Return its lease if its job is to start, and None if the worker has that already."""
+        message = _message_of(receipt)
+        with self._lock:
+            if channel.is_lost:  # Its successor releases the message.
+                return None
+            if (lease := self._open.get(message)) is not None:
+                lease.receipt = receipt
+                lease.carriers.append((channel, settle))
+                return None
+            lease = self._unconfirmed.pop(message, None)
+            if lease is not None and _still_applies(lease, receipt):
+                lease.receipt, lease.was_sent = receipt, True
+                self._remember(channel, lease)
+            elif may_start:
+                lease = self._open[message] = Lease(receipt)
+                lease.carriers.append((channel, settle))
+                self._recent_max = max(self._recent_max, 2 * len(self._open))
+                return lease
+            else:
+                lease = Lease(receipt)
+        settle(lease.verdict or "release", lease.error)
+        return None
+
+    def settle(self, lease: Lease, verdict: Verdict) -> None:
+        """Send a verdict now, or when its message is delivered again. Only the first one counts."""
+        with self._lock:
+            if lease.verdict is not None:
+                return
+            carriers, lease.carriers, lease.job = lease.carriers, [], None
+            lease.verdict, lease.was_sent, lease.settled_at_s = verdict, bool(carriers), monotonic()
+            del self._open[lease.message]
+            if carriers:
+                self._remember(carriers[-1][0], lease)
+            else:
+                self._keep_unconfirmed((lease,))
+        for _, send in carriers:
+            send(verdict, lease.error)
+
+    def lose(self, channel: LeaseChannel) -> bool:
+        """Note that a channel delivers and settles nothing any more. Return False if that was known."""
+        with self._lock:
+            if channel.is_lost:
+                return False
+            channel.is_lost = True
+            for lease in self._open.values():
+                lease.carriers = [each for each in lease.carriers if each[0] is not channel]
+            self._keep_unconfirmed(channel.recent)
+            channel.recent.clear()
+            return True
+
+    def list_stranded(self) -> set[str]:
+        """Return the messages that have no channel, and whose verdict no member has got."""
+        with self._lock:
+            running = {each.message for each in self._open.values() if not each.carriers}
+            ended = self._unconfirmed.values()
+            return running | {each.message for each in ended if not each.was_sent and each.verdict != "release"}
+
+    def has_unconfirmed(self, since_s: float) -> bool:
+        """Return whether a verdict of this time or later may have been lost."""
+        with self._lock:
+            return any(each.settled_at_s >= since_s for each in self._unconfirmed.values())
+
+    def _remember(self, channel: LeaseChannel, lease: Lease) -> None:
+        channel.recent.append(lease)
+        if len(channel.recent) > self._recent_max:
+            channel.recent.popleft()
+
+    def _keep_unconfirmed(self, leases: Iterable[Lease]) -> None:
+        self._unconfirmed.update((each.message, each) for each in leases)
+        while len(self._unconfirmed) > _UNCONFIRMED_PER_RECENT * self._recent_max:
+            self._unconfirmed.popitem(last=False)
+
+
+def _message_of(receipt: str) -> str:
+    return receipt.partition(":")[0]
+
+
+def _still_applies(lease: Lease, receipt: str) -> bool:
+    """A committed requeue, or a redrive after a committed reject, delivers the message again for a new run."""
+    return lease.receipt == receipt or lease.verdict == "ack" or (lease.verdict == "reject" and not lease.was_sent)

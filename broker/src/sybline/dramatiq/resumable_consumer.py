@@ -1,0 +1,141 @@
+"""The consumer of a dramatiq worker whose messages outlast its connection (ADR-0071)."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from dramatiq.errors import ConnectionClosed
+from pika.exceptions import AMQPError
+
+from sybline.amqp_codec import extensions
+from sybline.client.job_failover import Send
+from sybline.client.job_leases import Lease, LeaseChannel, Verdict
+from sybline.client.job_resuming import Resumer
+from sybline.dramatiq.connections import abandon, watch_of
+from sybline.dramatiq.consumer import ActorConsumer
+from sybline.jobs.frameworks import DRAMATIQ, field_of
+
+
+class ResumableConsumer(ActorConsumer):
+    """dramatiq keeps the received messages across a reconnect, and passes their acks to the queue's next consumer."""
+
+    def __init__(self, inner: Any, resumer: Resumer, leased: LeaseChannel, prefetch: int) -> None:
+        super().__init__(inner)
+        self._resumer, self._leases, self._leased = resumer, resumer.leases, leased
+        self._prefetch = self._slots = prefetch
+        self._earlier = self._list_leases()  # Those of lost connections, which take a part of the prefetch.
+        watch_of(inner.connection).set_worker_limit(resumer.silence_s)
+        with self._watching():
+            self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=resumer.arguments)
+        resumer.on_reconnect()
+
+    def _list_leases(self) -> list[Lease]:
+        return [each for each in self._leases.list_open() if (job := each.job) and job.queue == self.queue_name]
+
+    @contextmanager
+    def _watching(self) -> Iterator[None]:
+        """Resume at once after an error, because dramatiq waits for seconds."""
+        try:
+            yield
+        except (AMQPError, ConnectionClosed) as error:
+            self._lose()
+            raise ConnectionClosed(error) from None
+
+    def _lose(self) -> None:
+        self._resumer.lose(self._leased)
+        abandon(self.connection)
+        for lease in self._list_leases():
+            if (job := lease.job) and not job.is_queued:  # dramatiq drops the messages that wait for their ETA.
+                self._leases.settle(lease, "release")
+
+    # --- deliveries ---
+    def __next__(self) -> Any:
+        with self._watching():
+            if self._earlier:
+                self._share_prefetch()
+            message = super().__next__()
+        lease = getattr(message, "sybline_lease", None)
+        if lease is not None and (job := lease.job) is not None:
+            job.is_queued = message.options.get(field_of(DRAMATIQ.eta)) is None
+        return message
+
+    def _share_prefetch(self) -> None:
+        self._earlier = [each for each in self._earlier if each.verdict is None and not each.is_on(self._leased)]
+        if (slots := max(0, self._prefetch - len(self._earlier))) != self._slots:
+            self._slots = slots
+            self.channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, arguments={"slots": slots})
+
+    def _receive(self) -> Any:
+        message = super()._receive()
+        if (
+            message is None
+            or (receipt := (self._delivery[1].headers or {}).pop(extensions.RECEIPT_HEADER, None)) is None
+        ):
+            return message
+        if (lease := self._leases.receive(self._leased, receipt, partial(self._send, message))) is None:
+            return None
+        message.sybline_lease, lease.job = lease, _Job(self.queue_name)
+        return message
+
+    # --- verdicts ---
+    def ack(self, message: Any) -> None:
+        self._settle(message, "ack", "")
+
+    def _nack(self, message: Any, text: str) -> None:
+        self._settle(message, "reject", text)
+
+    def _requeue(self, message: Any) -> None:
+        self._settle(message, "requeue", "")
+
+    def _settle(self, message: Any, verdict: Verdict, error: str) -> None:
+        if (lease := getattr(message, "sybline_lease", None)) is None:
+            self._send(message, verdict, error)
+        else:
+            lease.error = error
+            self._leases.settle(lease, verdict)
+
+    def _send(self, message: Any, verdict: Verdict, error: str) -> None:
+        try:
+            if verdict == "ack":
+                super().ack(message)
+            elif verdict == "reject":
+                super()._nack(message, error)
+            elif verdict == "requeue":
+                self.connection.add_callback_threadsafe(partial(super()._requeue, message))
+        except (AMQPError, ConnectionClosed):  # The verdict is sent again on another connection.
+            self._resumer.lose(self._leased)
+
+    def requeue(self, messages: Any) -> None:
+        """Give up the messages that have not started. The end of their connection requeues them."""
+        messages = list(messages)
+        for each in messages:
+            self._settle(each, "release", "")
+        super().requeue(messages)
+
+    def close(self) -> None:
+        """Close the connection only once it has nothing left that another one must resume."""
+        if not self._leased.is_lost and self.connection.is_open and not self._has_running():
+            with self._watching(), Send():
+                self.connection.process_data_events(0)  # This sends the last acks.
+                self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True)
+            try:
+                with Send():
+                    super().close()
+            finally:
+                self._resumer.finish(self._leased)
+        else:
+            self._lose()
+
+    def _has_running(self) -> bool:
+        return any(
+            each.is_on(self._leased) and (job := each.job) and job.is_queued for each in self._leases.list_open()
+        )
+
+
+class _Job:
+    """What the worker does with a leased message."""
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        self.is_queued = False  # It waits for a worker thread, or runs on one.

@@ -1,0 +1,79 @@
+"""The connection on which a dramatiq worker resumes its messages (ADR-0071)."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
+
+from dramatiq.errors import ConnectionClosed
+from pika import BlockingConnection, exceptions
+from pika.adapters.utils.connection_workflow import AMQPConnectorException
+
+from sybline.amqp_codec import extensions
+from sybline.client.job_failover import avoid
+from sybline.client.job_leases import LeaseChannel, Verdict
+from sybline.client.job_resuming import RefusedError
+from sybline.dramatiq.connections import abandon, connect, watch_of
+
+_FORCED: Final = "(320)"  # In the text of a failed login, where pika reports no code.
+
+
+def open_lease_channel(connection: Any) -> LeaseChannel | None:
+    """Return the record for the channel of a worker's connection, or None if its member is too old to resume."""
+    inner = connection._impl
+    if not inner.server_properties.get("capabilities", {}).get(extensions.RESUME_CAPABILITY):
+        return None
+    watch_of(connection).keeps_socket = True
+    return LeaseChannel(inner.params.client_properties, inner._transport._sock.fileno())
+
+
+@contextmanager
+def _translating_errors() -> Iterator[None]:
+    try:
+        yield
+    except (exceptions.ProbableAuthenticationError, exceptions.ProbableAccessDeniedError) as error:
+        raise (ConnectionError if _FORCED in str(error) else RefusedError)(repr(error)) from error
+    except exceptions.AMQPChannelError as error:
+        raise RefusedError(repr(error)) from error
+    except (exceptions.AMQPError, AMQPConnectorException, ConnectionClosed) as error:
+        raise ConnectionError(repr(error)) from error
+
+
+class PikaResumingConnection:
+    """The `ResumingConnection` of pika."""
+
+    def __init__(self, members: Sequence[Any]) -> None:
+        with _translating_errors():
+            self._connection = connect(members, BlockingConnection)
+            self._watch = watch_of(self._connection)
+            self._channel = self._connection.channel()
+            if (channel := open_lease_channel(self._connection)) is None:
+                self._connection.close()
+                avoid(self._watch.address, "it is too old to resume jobs")
+                raise RefusedError("resuming needs Sybline 0.11.0 or later")
+        self.channel = channel
+
+    @_translating_errors()
+    def declare(self, queue: str, arguments: dict[str, Any]) -> int:
+        reply = self._channel.queue_declare(queue, passive=True, arguments=arguments)
+        self._watch.on_response()
+        return int(reply.method.message_count)
+
+    @_translating_errors()
+    def get(self, queue: str) -> tuple[int, str] | None:
+        method, properties, _ = self._channel.basic_get(queue)
+        self._watch.on_response()
+        return None if method is None else (method.delivery_tag, properties.headers[extensions.RECEIPT_HEADER])
+
+    @_translating_errors()
+    def settle(self, tag: int, verdict: Verdict) -> None:
+        if verdict == "ack":
+            self._channel.basic_ack(tag)
+        else:
+            self._channel.basic_nack(tag, requeue=verdict == "requeue")
+
+    @_translating_errors()
+    def close(self) -> None:
+        self._connection.close()
+
+    def abandon(self) -> None:
+        abandon(self._connection)
