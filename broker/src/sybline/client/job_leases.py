@@ -1,5 +1,6 @@
 """The deliveries that a worker process has not settled, whichever connection has them now (ADR-0071)."""
 
+import math
 import os
 import socket
 import threading
@@ -22,7 +23,7 @@ _UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this 
 class Lease:
     """A message that the worker has received."""
 
-    __slots__ = ("carriers", "error", "job", "message", "receipt", "settled_at_s", "verdict", "was_sent")
+    __slots__ = ("carriers", "error", "job", "message", "receipt", "verdict", "was_sent")
 
     def __init__(self, receipt: str) -> None:
         self.receipt, self.message = receipt, _message_of(receipt)
@@ -32,7 +33,6 @@ class Lease:
         self.error = ""
         self.verdict: Verdict | None = None
         self.was_sent = False
-        self.settled_at_s = 0.0
 
     def is_on(self, channel: "LeaseChannel | None") -> bool:
         """Return whether the member counts it among the unacked messages of this channel."""
@@ -64,6 +64,7 @@ class WorkerLeases:
         self._open: dict[str, Lease] = {}  # By message. The prefetch bounds them.
         self._unconfirmed: OrderedDict[str, Lease] = OrderedDict()  # Their verdicts may have been lost.
         self._recent_max = _RECENT_MIN
+        self.settled_at_s = -math.inf  # The time of the last verdict.
 
     def list_open(self) -> list[Lease]:
         with self._lock:
@@ -106,7 +107,7 @@ class WorkerLeases:
             if lease.verdict is not None:
                 return
             carriers, lease.carriers, lease.job = lease.carriers, [], None
-            lease.verdict, lease.was_sent, lease.settled_at_s = verdict, bool(carriers), monotonic()
+            lease.verdict, lease.was_sent, self.settled_at_s = verdict, bool(carriers), monotonic()
             del self._open[lease.message]
             if carriers:
                 self._remember(carriers[-1][0], lease)
@@ -133,11 +134,6 @@ class WorkerLeases:
             running = {each.message for each in self._open.values() if not each.carriers}
             ended = self._unconfirmed.values()
             return running | {each.message for each in ended if not each.was_sent and each.verdict != "release"}
-
-    def has_unconfirmed(self, since_s: float) -> bool:
-        """Return whether a verdict of this time or later may have been lost."""
-        with self._lock:
-            return any(each.settled_at_s >= since_s for each in self._unconfirmed.values())
 
     def _remember(self, channel: LeaseChannel, lease: Lease) -> None:
         channel.recent.append(lease)

@@ -161,7 +161,7 @@ class Resumer:
         self._is_closing, thread = True, self._thread
         self._wake.set()
         if thread is not None:
-            is_needed = self._verdicts or self.leases.has_unconfirmed(monotonic() - _RECENT_S)
+            is_needed = monotonic() - self.leases.settled_at_s < _RECENT_S
             thread.join(_EXIT_S if is_needed else _POLL_S)
             if is_needed and thread.is_alive():
                 log.warning("No member has confirmed the last acks of this worker, so those jobs may run again")
