@@ -122,6 +122,7 @@ from sybline.state_machine.commands import (
     StoreOffset,
     Subscribe,
     SuspendExpiry,
+    TakeOverQueue,
     Tick,
     TokenPermissions,
     TopicExpressions,
@@ -437,6 +438,9 @@ class CommandLog:
         if not self._connections or rng.random() < 0.1:
             opening = replace(self._login(rng.choice(USERS)), resume_token_hash=b"")
             self._connections.append(login := Caller(opening.username, b"%8d" % len(self.log) + PROCESS))
+            if self._machine.version >= TakeOverQueue.since:
+                worker = lineage.derive_worker(opening.username, 0, "secret")
+                opening = replace(opening, token_hash=lineage.with_connection_number(worker, len(self.log)))
             self._append(replace(opening, consumer=login.consumer, connection=ConnectionInfo("amqp", "h:1", "", 1)))
         # A connection is short-lived here, so it takes several steps in a row.
         login, queue = rng.choice(self._connections), rng.choice(("own", "own", "a"))
@@ -455,6 +459,8 @@ class CommandLog:
             self._number(batch(login, (rng.choice((queue, queue, "a-dlq")), b"ab"))), exchanges=(exchange,)
         )
         self._append(EnqueueBatch((replace(published, producer=b""), published)))
+        if self._machine.version >= TakeOverQueue.since and rng.random() < 0.5:
+            self._append(TakeOverQueue(login, "own", self._machine.owning_connection("own")))
         holder = self._stream_of(login)
         commands: tuple[AnyCommand, ...] = (
             LeaseMessages(holder, queue, 2, 1 << 20, LEASE_MS, login=login.consumer),

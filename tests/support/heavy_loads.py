@@ -358,6 +358,7 @@ def small_commands_in_a_large_cluster(log, size):
             c.StoreOffset(*stream, "r", b"holder", 1),
             c.ReleaseReader(stream[2], "r", b"holder", 0),
             c.ResumeConsumer(c.Caller(root.principal, b"resumed"), "q", root.consumer, b"former", (), 1_000),
+            c.TakeOverQueue(root, "q", b"former"),
             c.ResetReader(*stream, "r", 0),
             c.DeleteReader(*stream, "r"),
             c.Replay(*stream, "q", 0, ()),

@@ -6,7 +6,6 @@ metadata:
 spec:
   amqp:
     enabled: true
-    drainSeconds: 240  # A stopping member waits this long for running tasks. Keep it equal to the workers' grace period.
 ---
 # The workers add the job defaults and the dead-letter queue shop-dlq. They declare their other queues themselves.
 apiVersion: sybline.io/v1alpha1

@@ -11,7 +11,9 @@ from urllib.parse import quote, urlsplit
 import pytest
 
 import sybline
+from sybline.v1 import queues_pb2
 from tests.support import releases
+from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp
@@ -86,6 +88,11 @@ class Scene:
 
         await self.app.wait(has_resumed, "the worker has resumed")
 
+    async def has_consumer(self) -> bool:
+        request = queues_pb2.GetQueueRequest(name="jobs", with_consumers=True)
+        found = await ask(self.cluster[self.path.member].address, "Queues.GetQueue", request)
+        return any(each.prefetch and each.member == f"member-{self.path.member}" for each in found.consumers)
+
     @property
     def letters(self) -> str:
         return "jobs.XQ" if self.command[0] == "dramatiq" else "jobs-dlq"
@@ -130,6 +137,8 @@ async def test_jobs_start_once_through_a_stop_a_crash_and_a_silent_path(tmp_path
         path.member = 3
         cluster[2].kill()
         await scene.wait_for_resumes()
+        if kind == "dramatiq":  # Only pika's heartbeats watch a connection before its consumer has started.
+            await app.wait(scene.has_consumer, "the worker has reconnected")
         path.silence()
         await scene.end_jobs(*names)  # Their verdicts are lost.
         await app.wait_until_empty(broker)

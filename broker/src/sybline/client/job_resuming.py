@@ -132,8 +132,10 @@ class Resumer:
         """The time after which a connection with such a channel leaves a silent member."""
         return self.options.silence_s or SILENCE_S
 
-    def on_reconnect(self) -> None:
+    def on_reconnect(self, *, is_resumable: bool) -> None:
         """Note that the framework has a connection again."""
+        if self.options.grace_s and not is_resumable:
+            log.warning("resume_grace has no effect, because this worker does not resume over AMQP at this member")
         self._needed_until_s = monotonic() + _HAND_BACK_S
 
     def lose(self, channel: LeaseChannel) -> None:

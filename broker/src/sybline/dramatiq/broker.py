@@ -299,9 +299,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             watch.set_worker_limit(resumer.options.silence_s)
         if queue_name == q_name(queue_name):
             watch_orphans(consumer, resumer.leases)
-        if is_worker_consumer.get() and (channel := open_lease_channel(consumer.connection)) is not None:
-            return ResumableConsumer(consumer, resumer, channel, prefetch)
-        return ActorConsumer(consumer)
+        channel = open_lease_channel(consumer.connection) if is_worker_consumer.get() else None
+        resumer.on_reconnect(is_resumable=channel is not None)
+        return ActorConsumer(consumer) if channel is None else ResumableConsumer(consumer, resumer, channel, prefetch)
 
     def _name_connections(self) -> None:
         """Give this worker's later connections its name. The constructor may have run in another process."""

@@ -28,7 +28,6 @@ class ResumableConsumer(ActorConsumer):
         watch_of(inner.connection).set_worker_limit(resumer.silence_s)
         with self._watching():
             self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=resumer.arguments)
-        resumer.on_reconnect()
 
     def _list_leases(self) -> list[Lease]:
         return [each for each in self._leases.list_open() if (job := each.job) and job.queue == self.queue_name]

@@ -34,8 +34,8 @@ class ResumingConsumer(StoppingConsumer):
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
         app = options["app"]
         chosen = ResumeOptions(getattr(app, "sybline_silence_s", None), getattr(app, "sybline_grace_s", 0.0))
-        if chosen != ResumeOptions() and not isinstance(self.link, AmqpLink):
-            log.warning("silence_timeout and resume_grace have no effect, because they apply only to amqp://")
+        if chosen.silence_s and not isinstance(self.link, AmqpLink):
+            log.warning("silence_timeout has no effect, because it applies only to amqp://")
         self.resumer = Resumer(chosen, partial(_ResumingConnection, app))
         self._resumable: Any = None  # The channel of the tasks.
         self._has_lost_connection = False
@@ -60,7 +60,7 @@ class ResumingConsumer(StoppingConsumer):
 
     def start_resumable_channel(self) -> None:
         """Have the tasks come with receipts. Call this once they have their channel."""
-        self.resumer.on_reconnect()
+        self.resumer.on_reconnect(is_resumable=self.can_resume)
         self._resumable = None
         if self.can_resume:
             connection, channel = self.connection.connection, extend(self.task_consumer.channel, _ResumableChannel)
