@@ -78,7 +78,9 @@ class AdminCommand:
 class CommandGroup:
     """A group of subcommands, such as those of `sybline queues`, in declaration order."""
 
-    def __init__(self, examples: str, *, in_vhost: bool = True) -> None:
+    def __init__(self, examples: str, *, in_vhost: bool = True, alone: Work | None = None) -> None:
+        """`alone` runs if no subcommand is given."""
+        self._alone = alone
         self._examples = examples
         self._in_vhost = in_vhost
         self._commands: list[tuple[str, Sequence[str], str, str, AdminCommand]] = []
@@ -105,9 +107,13 @@ class CommandGroup:
 
         return declare
 
-    def add_arguments(self, parser: ArgumentParser) -> None:
+    def add_arguments(self, parser: Any) -> None:
         """Add the commands to the group's parser."""
         parser.epilog = self._examples
-        actions = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
+        metavar = "COMMAND" if self._alone is None else "[COMMAND]"
+        actions = parser.add_subparsers(title="commands", metavar=metavar, required=self._alone is None)
+        if self._alone is not None:
+            parser.needs_command_first = True
+            AdminCommand(self._alone, may_watch=True, in_vhost=self._in_vhost).add_arguments(parser)
         for name, aliases, text, examples, command in self._commands:
             command.add_arguments(add_command(actions, name, text, examples=examples, aliases=aliases))

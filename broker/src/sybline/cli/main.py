@@ -14,9 +14,9 @@ import sys
 import warnings
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple
 
-from sybline.cli.arguments import add_command, parse_text, print_diagnostics, redact_secrets
+from sybline.cli.arguments import add_command, print_diagnostics
 from sybline.cli.bench import command as bench
 from sybline.cli.commands import (
     backup,
@@ -37,11 +37,11 @@ from sybline.cli.commands import (
 )
 from sybline.cli.connection import LocalMember
 from sybline.cli.dev import command as dev
-from sybline.cli.repeated_flags import RepeatedFlags
+from sybline.cli.parser import Parser
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
 from sybline.cli.top import command as top
 from sybline.util.server_packages import OutdatedPackageError
-from sybline.util.text import escape_controls, trim
+from sybline.util.text import escape_controls
 
 
 class _LazyCommand(NamedTuple):
@@ -52,7 +52,7 @@ class _LazyCommand(NamedTuple):
     module: str
 
     def add_to(self, commands: Any) -> None:
-        add_command(commands, self.name, self.text).deferred = self
+        add_command(commands, self.name, self.text).deferred = self.add_arguments
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         silence_grpc()
@@ -66,7 +66,8 @@ _COMMANDS: tuple[Any, ...] = (
     dev,
     login,
     messages,
-    _LazyCommand("queues", "inspect and manage queues and their messages", "queues"),
+    _LazyCommand("jobs", "see why jobs wait; list, retry, run and cancel them", "jobs"),
+    _LazyCommand("queues", "pause, limit and manage queues, their tenants and messages", "queues"),
     _LazyCommand("readers", "manage the named readers of a stream", "readers"),
     _LazyCommand("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
     _LazyCommand("schedules", "list, pause and forget periodic jobs", "schedules"),
@@ -97,70 +98,24 @@ _COMMANDS: tuple[Any, ...] = (
 )
 _WRITE_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
 _TERMINAL_EXTRA = ("rich", "shtab")  # the packages of sybline[terminal]
+_SECTIONS = {
+    "everyday commands": ("jobs", "queues", "schedules", "console", "top", "dev", "login", "logout"),
+    "messages and routing": ("publish", "consume", "request", "exchanges", "readers", "policies", "move"),
+    "users and access": ("users", "roles", "sessions", "whoami", "vhosts", "tls"),
+    "running a cluster": ("serve", "members", "settings", "definitions", "config", "healthcheck", "bench"),
+    "backups and repairs": ("backup", "restore", "expiry", "recover", "reset-admin", "lost-messages", "log"),
+    "this program": ("completion", "version"),
+}
 _EXAMPLES = """\
 examples:
   sybline dev                               run a local three-member cluster
-  sybline serve --config member-1.yaml      run one member
-  sybline members list                      list the members of a cluster and their state
-  sybline top                               monitor queues and members
+  sybline jobs                              count the jobs of each queue, and say why they wait
+  sybline jobs list --state failed          list failed jobs with their errors
+  sybline jobs retry --tenant acme          run a tenant's failed jobs again
   sybline publish --create orders hello     create a queue and publish a message
   sybline consume orders                    print and ack its messages
-  sybline config check --config FILE        validate a configuration file
+  sybline members list                      list the members of a cluster and their state
 """
-
-
-class _Parser(argparse.ArgumentParser):
-    """A parser that requires UTF-8 for arguments without `type=`, and shows the subcommand's usage in errors."""
-
-    def __init__(self, *arguments: Any, **more: Any) -> None:
-        super().__init__(*arguments, **more)
-        self.register("type", None, parse_text)
-        self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
-        self.deferred: _LazyCommand | None = None  # what declares its arguments, until they are added
-        self._words: list[str] = []
-        self.repeated = RepeatedFlags()
-
-    def add_deferred_arguments(self) -> None:
-        """Import the module of a lazily loaded command and add its arguments, unless that is already done."""
-        deferred, self.deferred = self.deferred, None
-        if deferred is not None:
-            deferred.add_arguments(self)
-
-    def add_subparsers(self, **more: Any) -> Any:
-        """Add subcommands, and leave UTF-8 validation of their arguments to each subcommand's parser."""
-        commands = super().add_subparsers(**more)
-        commands.type = str
-        return commands
-
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
-        self.add_deferred_arguments()
-        self._words = sys.argv[1:] if args is None else [*args]
-        try:
-            parsed, unknown = super().parse_known_args(args, namespace)
-        finally:
-            self.repeated = RepeatedFlags()
-        if self.texts and not any(word.startswith("-") for word in unknown):
-            getattr(parsed, self.texts).extend(map(os.fsencode, unknown))
-            unknown = []
-        if unknown:
-            self.error(f"unrecognized arguments: {' '.join(unknown)}")
-        return parsed, unknown
-
-    def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        """Check for a repeated flag, and reject an unset variable's empty value: `--id ""` must not mean "all"."""
-        is_optional_word = not action.option_strings and action.nargs in ("?", "*", argparse.PARSER)
-        if not is_optional_word and not all(map(trim, arg_strings)):
-            raise argparse.ArgumentError(action, "must not be empty")
-        value = super()._get_values(action, arg_strings)
-        self.repeated.check(self.prog.rpartition("sybline ")[2], action, value, self._words)
-        if isinstance(action, argparse._SubParsersAction):
-            action.choices[value[0]].repeated = self.repeated
-        return value
-
-    def error(self, message: str) -> NoReturn:
-        """Print the usage and an error that shows no password, and exit."""
-        super().error(escape_controls(redact_secrets(message, self._words)))
 
 
 def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
@@ -168,13 +123,14 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
 
     With `is_lazy`, the module of a deferred command is imported only if that command is parsed.
     """
-    parser = _Parser(
+    parser = Parser(
         prog="sybline",
-        description="A replicated message broker: gRPC in, Raft inside.",
+        description="A replicated message broker for background jobs.",
         epilog=_EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
+    parser.sections = _SECTIONS
     parser.add_argument("--version", action="version", version=f"sybline {version.installed_version('sybline')}")
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
     for command in _COMMANDS:

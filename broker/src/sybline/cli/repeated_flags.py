@@ -8,8 +8,8 @@ from sybline.cli.arguments import print_diagnostics
 from sybline.util.text import escape_controls
 
 _FILTER: Final = (
-    "--count --job --job-id --job-state --group --contains --error --error-type --cause --reason --session --header "
-    "--since --until"
+    "--count --job --job-id --job-state --group --tenant --contains --error --error-type --cause --reason --session "
+    "--header --since --until"
 )
 _RETENTION: Final = "--keep --keep-for --keep-hourly --keep-daily --source-cluster"
 # By command, the flags that select what it deletes or moves. Who gives two of them may mean that both must hold, and
@@ -17,6 +17,7 @@ _RETENTION: Final = "--keep --keep-for --keep-hourly --keep-daily --source-clust
 _SELECTING: Final = {
     "queues purge": _FILTER,
     "queues redrive": _FILTER,
+    **dict.fromkeys(("jobs retry", "jobs run-now", "jobs cancel"), f"{_FILTER} --state"),
     "backup": _RETENTION,
     "backup create": _RETENTION,
     "backup prune": _RETENTION,

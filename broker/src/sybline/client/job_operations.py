@@ -92,6 +92,11 @@ class JobOperations(ABC):
         total: pb.PurgeMatchingResponse = await self.run(Scan(request, limit))
         return total
 
+    async def run_now(self, queue: str, wanted: pb.MessageFilter, limit: int | None, *, cursor: str = "") -> int:
+        """End the delay or the backoff of the matching messages, and return how many there were."""
+        request = pb.RunMatchingRequest(name=queue, filter=wanted, all=not wanted.ListFields(), cursor=cursor)
+        return int((await self.run(Scan(request, limit))).released)
+
     async def history(
         self,
         queue: str,
@@ -109,8 +114,11 @@ class JobOperations(ABC):
         found: pb.FindJobRunsResponse = await self.run(Scan(request, limit))
         return found
 
-    async def find_job(self, queue: str, job_id: str) -> FoundJob:
-        """Find a job in its queue, among the dead letters and in the history. `queue` may be its dead-letter queue."""
+    async def find_job(self, queue: str, job_id: str, places: Sequence[str] | None = None) -> FoundJob:
+        """Find a job in its queue, among the dead letters and in the history. `queue` may be its dead-letter queue.
+
+        `places` are the queues that may have its messages, if the caller knows them.
+        """
         name = (await self.get_queue(queue)).dead_letters_of or queue
         wanted, history = pb.MessageFilter(job_id=job_id), pb.FindJobRunsResponse()
         why_missing = f"Queue {name} has no job history, so finished runs are not known."
@@ -121,7 +129,8 @@ class JobOperations(ABC):
                 raise
             why_missing = f"The history was not searched: {error}"
         job = FoundJob([], history, [])
-        scans = {each: Scan(pb.FindMessagesRequest(name=each, filter=wanted)) for each in await self._list_places(name)}
+        places = await self._list_places(name) if places is None else places
+        scans = {each: Scan(pb.FindMessagesRequest(name=each, filter=wanted)) for each in places}
         while scans:  # Queues take turns, so that a backlog hides no failure.
             for place in list(scans):
                 try:

@@ -13,10 +13,10 @@ from sybline.client.errors import BrokerError, PermissionDeniedError, as_members
 from sybline.client.filters import HistoryFilter, JobFilter, build_filter
 from sybline.client.idempotent_publish import keyed_timeout_s
 from sybline.client.job_operations import JobOperations
+from sybline.client.job_queues import name_failed_queue, routes_failures_elsewhere
 from sybline.client.job_values import JobChange, JobCounts, JobHistory, JobInfo, StoredJob, read_stored_job
 from sybline.client.scans import PAGE_SIZE, Scan, Take
 from sybline.client.status import log
-from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.v1 import queues_pb2 as pb
 
 _CHANGES: Final = {"RedriveMatching": "redriven", "PurgeMatching": "deleted"}
@@ -51,12 +51,9 @@ class _Operations(JobOperations):
     async def locate_dead_letters(self, queue: str) -> str:
         """Return a queue's own dead-letter queue, or else the queue itself."""
         found = await self.get_queue(queue)
-        options = found.effective_options if found.HasField("effective_options") else found.options
-        if options.dead_letter_routing_key == queue + DRAMATIQ_FAILED and not options.dead_letter_exchange:
-            return options.dead_letter_routing_key
-        if found.dead_letter_queue:
-            return found.dead_letter_queue
-        if (options.dead_letter_exchange or options.dead_letter_routing_key) and not found.counts.dead_letters:
+        if own := name_failed_queue(found):
+            return own
+        if routes_failures_elsewhere(found) and not found.counts.dead_letters:
             log.warning("queue %s routes its dead letters elsewhere; name the queue that holds them", found.name)
         return queue
 

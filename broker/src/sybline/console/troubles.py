@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sybline.client.job_queues import effective_options, name_groups
 from sybline.queue_options import count_messages, fill_ratios
 from sybline.queue_options.advice import is_near_timeout
 from sybline.queue_options.rates import Rate
@@ -90,11 +91,11 @@ def describe_delivery_throttle(queue: pb.Queue) -> str:
     if name in ("", "paused"):
         return name
     if name == "group_paused":
-        return format_count(queue.flow.paused_groups, "paused group")
-    options = queue.effective_options if queue.HasField("effective_options") else queue.options
+        return format_count(queue.flow.paused_groups, f"paused {name_groups(queue)}")
+    options = effective_options(queue)
     value = getattr(options, name)
     if name.startswith("group_") and not value:
-        return f"{name.removeprefix('group_').replace('_', '-')} of a group"
+        return f"{name.removeprefix('group_').replace('_', '-')} of a {name_groups(queue)}"
     if name.endswith("rate_limit"):
         value = Rate.of(value, getattr(options, name.replace("limit", "period_ms")))
     return f"{name.replace('_', '-')} {value}"
@@ -165,7 +166,7 @@ def _dead_letter_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
 def _key_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
     taken, most = queue.counts.unique_keys, queue.counts.max_unique_keys
     if most and taken >= most * MANY_KEYS:
-        options = queue.effective_options if queue.HasField("effective_options") else queue.options
+        options = effective_options(queue)
         remedies = []
         if options.unique_for_ms:
             remedies.append("lower its unique-for")
@@ -216,7 +217,7 @@ def _consumer_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueuePr
             QueueProblemKind.LONG_PAUSE, f"It has been paused for {queue.flow.paused_ms // 3_600_000} h."
         )
     elif queue.flow.group_paused_ms >= LONG_PAUSE_S * 1000:
-        text = f"One of its groups has been paused for {queue.flow.group_paused_ms // 3_600_000} h."
+        text = f"One of its {name_groups(queue)}s has been paused for {queue.flow.group_paused_ms // 3_600_000} h."
         yield QueueProblem(QueueProblemKind.LONG_PAUSE, text)
     if not ready:
         return

@@ -24,6 +24,7 @@ _USAGE: Final = """\
 usage: kubectl sybline CLUSTER COMMAND... [-n NAMESPACE] [--context NAME] [--kubeconfig FILE]
 
 commands:
+  jobs [COMMAND]           see why jobs wait; list, retry, run and cancel them
   status [--json]          members, conditions, certificates, the last backup and troubled queues
   console [--port PORT]    forward the console's port, and print its address and the login
   report [--file FILE]     write an archive for a bug report, without secrets and message bodies
@@ -33,6 +34,7 @@ commands:
                            member's pod if it names a file or a server that only the pod finds
 
 examples:
+  kubectl sybline orders jobs retry --tenant acme
   kubectl sybline orders queues list
   kubectl sybline orders definitions apply definitions.yaml
   kubectl sybline orders queues --help

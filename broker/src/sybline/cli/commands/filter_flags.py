@@ -6,8 +6,10 @@ from datetime import UTC, datetime
 from shlex import quote
 from typing import Any, Final
 
-from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
+from sybline.cli.arguments import UsageError, require_utf8
 from sybline.client.filters import STATES
+from sybline.client.job_queues import JOB_STATES
+from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
@@ -17,7 +19,7 @@ STATE_LABELS: Final = {number: label for label, number in STATES.items()}
 _TEXTS: Final = {
     "job": ("NAME", "the job has this name, such as a Celery task's"),
     "job_id": ("ID", "the job has this id"),
-    "group": ("NAME", "the message is in this group"),
+    "group": ("NAME", "the message is of this group, or tenant"),
     "contains": ("TEXT", "the body, a header or the error contains this text"),
     "error": ("TEXT", "its error contains this text"),
     "error_type": ("TYPE", "its error has this type, as `count --by error_type` shows it"),
@@ -26,9 +28,9 @@ _TEXTS: Final = {
     "reason": ("REASON", "it was dead-lettered for this reason: delivery_limit, discarded, expired or overflow"),
     "session": ("ID", "this session holds it unacked; see `sybline sessions list`"),
 }
-_TIME_FORMS: Final = "an age such as 2h, or a time with its zone such as 2030-01-31T08:00Z"
+TIME_FORMS: Final = "an age such as 2h, or a time with its zone such as 2030-01-31T08:00Z"
 _TIMES: Final = {
-    "since": f"it failed, or else entered the queue, at this time or later: {_TIME_FORMS}",
+    "since": f"it failed, or else entered the queue, at this time or later: {TIME_FORMS}",
     "until": "the same, before this time",
 }
 _TIME_MS_MAX: Final = 253_370_764_800_000  # The year 9999.
@@ -42,7 +44,7 @@ def add_filter_flags(parser: Any) -> None:
     )
     for name, (metavar, text) in _TEXTS.items():
         options: dict[str, Any] = {} if name in _TRIMMED else {"type": require_utf8}
-        group.add_argument(_flag(name), metavar=metavar, help=text, **options)
+        group.add_argument(*spell_flag(name), metavar=metavar, help=text, **options)
     for name, text in _TIMES.items():
         group.add_argument(_flag(name), type=parse_time_ms, metavar="TIME", help=text)
     group.add_argument(
@@ -57,13 +59,26 @@ def add_filter_flags(parser: Any) -> None:
         "--state",
         action="append",
         default=[],
-        **choice_kwargs(tuple(STATES)),
+        choices=tuple(STATES),
+        type=_parse_state,
         help="the message is in this state; repeat it for any of several",
     )
 
 
 def _flag(name: str) -> str:
     return "--" + name.replace("_", "-")
+
+
+def spell_flag(name: str) -> tuple[str, ...]:
+    """Return the flags of a condition."""
+    return ("--group", "--tenant") if name == "group" else (_flag(name),)
+
+
+def _parse_state(text: str) -> str:
+    state = to_choice(text, (*STATES, *JOB_STATES))
+    if state in JOB_STATES and state not in STATES:
+        raise argparse.ArgumentTypeError(f"{state} is the state of a job, not of a message; use --job-state {state}")
+    return state
 
 
 def parse_time_ms(text: str) -> int:
@@ -75,7 +90,7 @@ def parse_time_ms(text: str) -> int:
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
-        raise argparse.ArgumentTypeError(f"must be {_TIME_FORMS}, not {text!a:.60}")
+        raise argparse.ArgumentTypeError(f"must be {TIME_FORMS}, not {text!a:.60}")
     return min(max(1, round(moment.timestamp() * 1000)), _TIME_MS_MAX)
 
 

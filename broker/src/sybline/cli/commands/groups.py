@@ -1,10 +1,13 @@
 """The part of `sybline queues` for single groups: `--group` of update, pause and resume, and `overrides`."""
 
-from argparse import Namespace
+from argparse import Action, ArgumentParser, Namespace
+from typing import Any
 
 from sybline.cli.arguments import UsageError, print_diagnostics
+from sybline.cli.commands.queue_messages import get_queue
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
+from sybline.client.job_queues import name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import BY_NAME, GROUP_EXCEPTION_OPTIONS, QueueOptions
 from sybline.queue_options.rates import Rate
@@ -12,22 +15,38 @@ from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 
+class _GroupFlag(Action):
+    """Also stores the user's word for a group, so that the response can use it."""
+
+    def __call__(self, _: ArgumentParser, namespace: Namespace, value: Any, option_string: str | None = None) -> None:
+        namespace.group, namespace.group_word = value, str(option_string).removeprefix("--")
+
+
+def add_group_flag(parser: Any) -> None:
+    """Add --group and --tenant."""
+    text = "only this tenant, or group, which needs no messages yet"
+    parser.add_argument("--group", "--tenant", action=_GroupFlag, metavar="NAME", help=text)
+
+
 async def change_group(client: MemberClient, arguments: Namespace, options: QueueOptions) -> CommandResult:
     """Change the options of the group that `--group` names."""
+    word = arguments.group_word
     for name in (name for name in options.specified() if name not in GROUP_EXCEPTION_OPTIONS):
         allowed = ", ".join(BY_NAME[each].flags[0] for each in GROUP_EXCEPTION_OPTIONS)
-        raise UsageError(f"{BY_NAME[name].flags[0]} cannot be used with --group, which supports only {allowed}")
+        raise UsageError(f"{BY_NAME[name].flags[0]} cannot be used with --{word}, which supports only {allowed}")
     change = pb.GroupException(group=arguments.group, options=options.specified())
     request = pb.ConfigureGroupsRequest(name=arguments.name, groups=[change])
     response = await client.call_version_gated("Queues.ConfigureGroups", request)
     print_diagnostics(map(escape_controls, response.warnings), kind="warning: ")
     [group] = response.groups
     if options.specified().keys() != {"paused"}:
-        return CommandResult(group, "\n".join(format_table(without_empty_columns([_group_row(group)]))))
+        return CommandResult(group, "\n".join(format_table(without_empty_columns([_group_row(group, word)]))))
     outcomes = ("is paused", "was paused already") if options.paused else ("is resumed", "was not paused")
-    done = f"group {escape_controls(group.group)} of queue {arguments.name} {outcomes[response.unchanged]}"
+    done = f"{word} {escape_controls(group.group)} of queue {arguments.name} {outcomes[response.unchanged]}"
     if group.HasField("messages"):
-        done += f"; {format_count(group.messages, 'message')} (scheduled ones not counted)"
+        done += (
+            f"; {format_count(group.messages, 'job' if word == 'tenant' else 'message')} (scheduled ones not counted)"
+        )
         done += ", so check its name" if options.paused and not group.messages else ""
     return CommandResult(group, done)
 
@@ -38,18 +57,21 @@ async def list_overrides(client: MemberClient, arguments: Namespace) -> CommandR
     found = await list_all(
         client.call_version_gated, "Queues.ListGroupExceptions", request, pb.ListGroupExceptionsResponse()
     )
-    lines = format_table(without_empty_columns(list(map(_group_row, found.groups)))) if found.groups else []
-    return CommandResult(found, "\n".join(lines) or f"no group of queue {arguments.name} is paused or has own limits")
+    word = name_groups(await get_queue(client, arguments.name))
+    rows = [_group_row(each, word) for each in found.groups]
+    lines = format_table(without_empty_columns(rows)) if rows else []
+    return CommandResult(found, "\n".join(lines) or f"no {word} of queue {arguments.name} is paused or has own limits")
 
 
-def _group_row(group: pb.GroupException) -> dict[str, str]:
+def _group_row(group: pb.GroupException, word: str) -> dict[str, str]:
     options = group.options
+    cap, size = ("MAX RUNNING", "JOBS") if word == "tenant" else ("MAX UNACKED", "MESSAGES")
     has_rate = options.rate_limit or options.rate_period_ms  # A period alone has no effect, but is an override.
     return {
-        "GROUP": group.group,
+        word.upper(): group.group,
         "PAUSED": f"for {format_duration(group.paused_ms)}" if options.paused else "-",
         "RATE LIMIT": str(Rate.of(options.rate_limit, options.rate_period_ms)) if has_rate else "-",
         "BURST": f"{options.rate_burst:,}" if options.rate_burst else "-",
-        "MAX UNACKED": f"{options.max_unacked:,}" if options.max_unacked else "-",
-        "MESSAGES": f"{group.messages:,}" if group.HasField("messages") else "",
+        cap: f"{options.max_unacked:,}" if options.max_unacked else "-",
+        size: f"{group.messages:,}" if group.HasField("messages") else "",
     }

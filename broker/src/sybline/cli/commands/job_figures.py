@@ -1,4 +1,4 @@
-"""`sybline queues jobs`: the last hour of each job name."""
+"""`sybline jobs figures` and `sybline queues jobs`: the last hour of each job name."""
 
 from argparse import Namespace
 from typing import Final
@@ -20,10 +20,14 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
         subject = f"queue {arguments.name} has no" if arguments.name else "no queue that you may peek at has"
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name or 'QUEUE')}"
         return CommandResult(response, f"{subject} job figures; turn them on with `{command} --job-figures always`")
+    unlisted = response.total - len(response.jobs)
+    if job := getattr(arguments, "job", None):
+        for other in [each for each in response.jobs if each.job != job]:
+            response.jobs.remove(other)
     rows = [_describe(each, with_queue=not arguments.name) for each in response.jobs]
     lines = format_table(without_empty_columns(rows)) if rows else ["no jobs were counted in the last hour"]
-    if response.total > len(rows):
-        lines.append(f"and {response.total - len(rows):,} more")
+    if unlisted > 0:
+        lines.append(f"and {unlisted:,} more")
     return CommandResult(response, "\n".join([*lines, *(escape_controls(each.text) for each in response.gaps)]))
 
 

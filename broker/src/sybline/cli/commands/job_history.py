@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
-from sybline.cli.commands.filter_flags import parse_time_ms
+from sybline.cli.commands.filter_flags import parse_time_ms, spell_flag
 from sybline.cli.commands.queue_messages import format_queue_arguments
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import CommandFailed, MemberClient
@@ -24,7 +24,7 @@ _TEXTS: Final = {
 def add_flags(parser: Any) -> None:
     """Add the command's flags to its parser."""
     for name, (metavar, text) in _TEXTS.items():
-        parser.add_argument("--" + name.replace("_", "-"), type=require_utf8, metavar=metavar, help=text)
+        parser.add_argument(*spell_flag(name), type=require_utf8, metavar=metavar, help=text)
     since = "the run ended at this time or later: an age such as 2h, or a time such as 2030-01-31T08:00Z"
     parser.add_argument("--since", type=parse_time_ms, metavar="TIME", help=since)
     parser.add_argument("--until", type=parse_time_ms, metavar="TIME", help="the run ended before this time")
@@ -55,20 +55,22 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
 
 def format_runs(found: pb.FindJobRunsResponse, if_none: str = "no run matches") -> str:
     """Return a table of the runs, and what the search has not covered."""
-    lines = format_table(without_empty_columns(list(map(_describe, found.runs)))) if found.runs else [if_none]
+    rows = [describe_run(each) for each in found.runs]
+    lines = format_table(without_empty_columns(rows)) if rows else [if_none]
     if found.progress.complete:
-        lines.append(f"The history begins at {_format_time(found.since_ms)}.")
+        lines.append(f"The history begins at {format_time(found.since_ms)}.")
     else:
         lines.append(f"The search stopped at the newest {len(found.runs):,}, so older runs may match too.")
     return "\n".join([*lines, *(escape_controls(each.text) for each in found.gaps)])
 
 
-def _describe(run: pb.JobRun) -> dict[str, str]:
+def describe_run(run: pb.JobRun) -> dict[str, str]:
+    """Return the cells of a run, by column."""
     cells = {
-        "ENDED": _format_time(run.ended_at_ms),
+        "ENDED": format_time(run.ended_at_ms),
         "JOB": run.job,
         "JOB ID": run.job_id,
-        "GROUP": run.group,
+        "TENANT": run.group,
         "ATTEMPT": str(run.attempt),
         "OUTCOME": run.outcome,
         "RAN": format_duration(run.ended_at_ms - run.started_at_ms),
@@ -78,5 +80,6 @@ def _describe(run: pb.JobRun) -> dict[str, str]:
     return {name: escape_controls(text) for name, text in cells.items()}
 
 
-def _format_time(at_ms: int) -> str:
+def format_time(at_ms: int) -> str:
+    """Return a Unix time in UTC, to the second."""
     return f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

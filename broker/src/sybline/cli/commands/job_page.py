@@ -9,30 +9,38 @@ from sybline.cli.commands.job_history import format_runs
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_duration, format_table
+from sybline.client.job_operations import FoundJob
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Show the job's messages, in its queue or as dead letters, and its attempts. The status is 1 without either."""
-    found, history, notes = job = await Jobs(client, arguments).find_job(arguments.name, arguments.job_id)
+    """Show the job's messages, in its queue or as dead letters, and its attempts."""
+    return describe_job(await Jobs(client, arguments).find_job(arguments.name, arguments.job_id), arguments.job_id)
+
+
+def describe_job(job: FoundJob, job_id: str, *, queue: str = "") -> CommandResult:
+    """The status is 1 without a message or a run. With `queue`, the page names that in place of the stored message."""
+    found, history, notes = job
     if found:
-        blocks = [_describe_message(*each) for each in found]
+        blocks = [_describe_message(*each, job_queue=queue) for each in found]
     elif history.runs:
         last = history.runs[0]
         rows = [("job", last.job), ("tenant", last.group), ("state", job.state), *_error_rows(last)]
-        blocks = [_format_rows([*rows, ("worker", last.worker), ("ended", _format_moment(last.ended_at_ms))])]
+        rows += [("worker", last.worker), ("ended", _format_moment(last.ended_at_ms)), ("queue", queue)]
+        blocks = [_format_rows(rows)]
     else:
-        blocks = [escape_controls(f"job {arguments.job_id} was not found")]
+        blocks = [escape_controls(f"job {job_id} was not found")]
     attempts = format_runs(history, "No finished run is recorded.") if history.enabled else ""
     blocks += [attempts, "\n".join(map(escape_controls, notes))]
     messages = [{"queue": queue, **as_dict(each)} for queue, each in found]
     data = {"state": job.state, "messages": messages, "history": as_dict(history), "notes": notes}
+    data |= {"queue": queue} if queue else {}
     return CommandResult(data, "\n\n".join(filter(None, blocks)), status=int(not (found or history.runs)))
 
 
-def _describe_message(queue: str, message: pb.StoredMessage) -> str:
-    running = message.running
+def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) -> str:
+    running, stored = message.running, f"{message.id} in {queue}, {STATE_LABELS[message.state]}"
     return _format_rows(
         [
             ("call", message.call),
@@ -47,7 +55,7 @@ def _describe_message(queue: str, message: pb.StoredMessage) -> str:
             ("running since", _format_moment(running.since_ms)),
             ("to stop it", running.stop_command or running.stop_advice),
             ("", running.stop_command and running.stop_advice),
-            ("message", f"{message.id} in {queue}, {STATE_LABELS[message.state]}"),
+            ("queue", job_queue) if job_queue else ("message", stored),
         ]
     )
 

@@ -159,10 +159,11 @@ def _add_message_options(parser: Any, route: Any) -> None:
     )
     parser.add_argument(
         "--group",
+        "--tenant",
         type=_option_parser("group", str),
         default="",
         metavar="NAME",
-        help="ordering group: one message at a time",
+        help="its group, or tenant; by default a group has one message delivered at a time",
     )
 
 

@@ -4,7 +4,7 @@ import argparse
 import json
 from collections.abc import Iterable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, parse_text, print_diagnostics, warn_of_missing_unit
 from sybline.queue_options import (
@@ -20,6 +20,15 @@ from sybline.queue_options import (
 from sybline.queue_options.rates import parse_rate
 from sybline.util.text import trim
 
+# The same options in a job team's words.
+_JOB_FLAGS: Final = {
+    "max_unacked": ("--max-running",),
+    "group_max_unacked": ("--tenant-max-running", "--tenant-max-unacked"),
+    "group_rate_limit": ("--tenant-rate-limit",),
+    "group_rate_period_ms": ("--tenant-rate-period",),
+    "group_rate_burst": ("--tenant-rate-burst",),
+}
+
 
 def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bool) -> None:
     """Add a flag for each option. A flag that is left out leaves its option unspecified."""
@@ -27,7 +36,11 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
     for each in fields:
         default = "unchanged" if is_change else _describe_default(each)
         group.add_argument(
-            *each.flags, dest=each.name, help=f"{each.help} (default: {default})", **_value_parsing_kwargs(each)
+            *each.flags,
+            *_JOB_FLAGS.get(each.name, ()),
+            dest=each.name,
+            help=f"{each.help} (default: {default})",
+            **_value_parsing_kwargs(each),
         )
         if is_change and isinstance(each, Name):  # No flag accepts an empty value.
             flag = each.flags[0].replace("--", "--no-", 1)

@@ -13,9 +13,10 @@ from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
 from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_others, read_limit, report_progress
-from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
+from sybline.client.job_queues import name_failed_queue
 from sybline.client.scans import Counts
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
@@ -57,11 +58,31 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
         response = page = await client.call("Queues.PeekMessages", request)
         more, none = f"--after {page.next}" if page.next else "", "no messages"
     lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000) or [none]
+    if isinstance(response, pb.FindMessagesResponse) and not (response.messages or arguments.cursor):
+        lines += await _point_to_dead_letters(client, arguments, wanted)
     if more:
         queue = format_queue_arguments(arguments, arguments.name)
         order = " --newest-first" if arguments.newest_first else ""
         lines.append(f"more: sybline queues peek {queue}{format_filter(wanted)}{order} {more}")
     return CommandResult(response, "\n".join(lines))
+
+
+async def _point_to_dead_letters(client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter) -> list[str]:
+    """Make one short search among the queue's dead letters, where a failed job is."""
+    jobs = Jobs(client, arguments)
+    try:
+        if not (list_conditions(wanted) and (letters := name_failed_queue(await jobs.get_queue(arguments.name)))):
+            return []
+        request = pb.FindMessagesRequest(name=letters, filter=wanted, page_size=1, body_bytes_max=1)
+        found = await jobs.call("Queues.FindMessages", request)
+    except CommandFailed as error:
+        if not jobs.is_unsearchable(error):
+            raise
+        return []
+    if found.progress.complete and not found.messages:
+        return []
+    command = f"sybline queues peek {format_queue_arguments(arguments, letters)}{format_filter(wanted)}"
+    return [f"its dead letters {'have' if found.messages else 'may have'} a match: {command}"]
 
 
 async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter) -> pb.FindMessagesResponse:
@@ -82,11 +103,14 @@ async def _find(client: MemberClient, arguments: Namespace, wanted: pb.MessageFi
 # --- count ---
 async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Count the matching messages, and show the most frequent values of each field in --by."""
+    word = "tenant" if "tenant" in arguments.by else "group"
+    arguments.by = ["group" if each == "tenant" else each for each in arguments.by]
     counts = await _count_by(client, arguments)
     lines, tallies = [], []
-    for name, values in counts.values.items():
+    for field, values in counts.values.items():
+        name = word if field == "group" else field
         top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[: arguments.top]
-        others, cut = values.total() - sum(messages for _, messages in top), counts.cut[name]
+        others, cut = values.total() - sum(messages for _, messages in top), counts.cut[field]
         examples = counts.examples if name in _ERROR_GROUPS else {}
         shown = [
             {"value": value, "messages": messages} | ({"example": examples[value]} if value in examples else {})

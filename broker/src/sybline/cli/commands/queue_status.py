@@ -1,6 +1,7 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.output import format_duration, format_table, without_empty_columns
+from sybline.client.job_queues import name_groups
 from sybline.console.troubles import SKIPPED, count_rejected, describe_delivery_throttle, find_queue_problems
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.advice import UNACKED_LIMITS
@@ -25,7 +26,9 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
         rows.append(("suspects", f"{queue.flow.suspects:,} lost two workers or more, and may have killed them"))
     if overrides := queue.flow.group_exceptions:
         paused = f", {queue.flow.paused_groups:,} paused" if queue.flow.paused_groups else ""
-        rows.append(("overrides", f"{format_count(overrides, 'group')}{paused}; `queues overrides` lists them"))
+        rows.append(
+            ("overrides", f"{format_count(overrides, name_groups(queue))}{paused}; `queues overrides` lists them")
+        )
     options = QueueOptions.effective_of(queue)
     if escaping := sum(each.automatic_acks for each in queue.consumers):
         text = f"does not hold for {format_count(escaping, 'consumer')} with automatic acks"

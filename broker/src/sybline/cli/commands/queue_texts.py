@@ -16,6 +16,7 @@ from sybline.cli.output import (
     with_owner_column,
     without_empty_columns,
 )
+from sybline.client.job_queues import name_groups
 from sybline.console.troubles import describe_delivery_throttle
 from sybline.limits import TTL_MS_MAX
 from sybline.queue_options import (
@@ -74,9 +75,10 @@ def _queue_row(queue: pb.Queue) -> _Row:
 def describe_queue(queue: pb.Queue, largest: pb.ListGroupsResponse | None = None) -> str:
     """Return the text of `sybline queues show`."""
     counts, totals, options = queue.counts, queue.totals, QueueOptions.effective_of(queue)
+    word = name_groups(queue)
     has_group_limits = options.group_rate_limit or queue.flow.group_exceptions
     cause = "the pause or the limits" if has_group_limits else "an earlier message"
-    blocked = f"{counts.blocked:,}, which wait for {cause} of their group" if counts.blocked else ""
+    blocked = f"{counts.blocked:,}, which wait for {cause} of their {word}" if counts.blocked else ""
     holders = sum(each.unacked > 0 for each in queue.consumers)  # As in the table of consumers below.
     # No policy changes the limits of a stream, but its effective ones include the maximum of all streams.
     limited = QueueOptions.from_queue(queue) if queue.HasField("stream") else options
@@ -107,15 +109,17 @@ def describe_queue(queue: pb.Queue, largest: pb.ListGroupsResponse | None = None
     ]
     if queue.HasField("stream"):
         rows = [*(row for row in rows if row[0] not in _NOT_OF_STREAMS), *_stream_rows(queue)]
-    return "\n".join([*format_table([row for row in rows if row[1]]), *consumer_lines(queue), *_group_lines(largest)])
+    return "\n".join(
+        [*format_table([row for row in rows if row[1]]), *consumer_lines(queue), *_group_lines(largest, word)]
+    )
 
 
-def _group_lines(largest: pb.ListGroupsResponse | None) -> list[str]:
+def _group_lines(largest: pb.ListGroupsResponse | None, word: str) -> list[str]:
     if largest is None or not largest.groups:
         return []
-    rows = [("GROUP", "MESSAGES"), *((each.name, f"{each.messages:,}") for each in largest.groups)]
+    rows = [(word.upper(), "MESSAGES"), *((each.name, f"{each.messages:,}") for each in largest.groups)]
     others = largest.total - len(largest.groups)
-    return ["", *format_table(rows), *[f"and {format_count(others, 'smaller group')}"] * (others > 0)]
+    return ["", *format_table(rows), *[f"and {format_count(others, 'smaller ' + word)}"] * (others > 0)]
 
 
 def _stream_rows(queue: pb.Queue) -> Iterator[tuple[str, str]]:
@@ -209,17 +213,18 @@ def list_messages_table(queue: str, messages: Sequence[pb.StoredMessage], now_ms
     """Return the lines of `sybline queues peek`. `now_ms` is Unix time."""
     if not messages:
         return []
-    return format_table(without_empty_columns([_message_row(queue, each, now_ms) for each in messages]))
+    title = "TENANT" if any(each.job for each in messages) else "GROUP"
+    return format_table(without_empty_columns([_message_row(queue, each, now_ms, title) for each in messages]))
 
 
-def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
+def _message_row(queue: str, message: pb.StoredMessage, now_ms: int, group_title: str) -> _Row:
     letter, destination = message.dead_letter, message.destination
     has_own_key = destination.exchange or destination.routing_key not in (queue, letter.queue)
     return {
         "OFFSET" if message.state == pb.MESSAGE_STATE_RETAINED else "ID": str(message.id),
         "JOB": message.job,
         "JOB ID": message.job_id,
-        "GROUP": message.group,
+        group_title: message.group,
         "STATE": STATE_LABELS[message.state],
         "AGE": format_duration(message.age_ms),
         "WORKER": message.running.worker,
@@ -228,8 +233,8 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
         "REASON": _describe_dead_letter_reasons(message),
         "ERROR": format_body_preview(message.error.encode(), _BODY_CHARACTERS),
         "RAISED AT": message.frames[0] if message.job and message.frames else "",
-        "DUE": _time_until(message.ready_at_ms, now_ms),
-        "EXPIRES": _time_until(message.expires_at_ms, now_ms),
+        "DUE": format_time_until(message.ready_at_ms, now_ms),
+        "EXPIRES": format_time_until(message.expires_at_ms, now_ms),
         "PRIORITY": _format_nonzero(message.priority),
         "EXCHANGE": destination.exchange,
         "KEY": destination.routing_key if has_own_key else "",
@@ -253,7 +258,8 @@ def _describe_dead_letter_reasons(message: pb.StoredMessage) -> str:
     return ", ".join(f"{reason} in {queue}" + f" ({count} times)" * (count > 1) for reason, queue, count in deaths)
 
 
-def _time_until(at_ms: int, now_ms: int) -> str:
+def format_time_until(at_ms: int, now_ms: int) -> str:
+    """Return how far a Unix time lies ahead, or "" for 0."""
     if not at_ms:
         return ""
     return f"in {format_duration(at_ms - now_ms)}" if at_ms > now_ms else "now"

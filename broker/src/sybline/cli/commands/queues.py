@@ -12,7 +12,7 @@ from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics,
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands import job_figures, job_history, job_page, purging, queue_messages, waiting_jobs
 from sybline.cli.commands.filter_flags import add_filter_flags
-from sybline.cli.commands.groups import change_group, list_overrides
+from sybline.cli.commands.groups import add_group_flag, change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
 from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
@@ -35,6 +35,7 @@ from sybline.client.declarations import (
     update_limits,
     update_queue,
 )
+from sybline.client.job_queues import name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import (
     FIELDS,
@@ -57,8 +58,9 @@ examples:
   sybline queues update orders --message-ttl 1h --retry-delay 5s
   sybline queues update orders --rate-limit 100/m          for all consumers together
   sybline queues pause orders                              deliver nothing until `queues resume`
-  sybline queues pause orders --group acme                 the same for one tenant
-  sybline queues count orders --by group                   whose backlog is it
+  sybline queues pause orders --tenant acme                the same for one tenant
+  sybline queues update orders --tenant acme --max-running 8
+  sybline queues count orders --by tenant                  whose backlog is it
   sybline queues jobs orders                               which job is slow or failing
   sybline queues peek orders --job-id invoice-4711         where is this job
   sybline queues peek orders-dlq                           show dead letters and their reasons
@@ -69,7 +71,6 @@ examples:
 Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invalid arguments.
 """)
 _NAME: Final = argument("name", metavar="QUEUE")
-_GROUP: Final = argument("--group", metavar="NAME", help="only this group of the queue, which needs no messages yet")
 _KEY: Final = argument("routing_key", metavar="KEY")
 _UNIQUE_KEY: Final = argument("unique_key", metavar="KEY", type=require_utf8, help="the unique key")
 _IDS: Final = repeatable(
@@ -154,9 +155,9 @@ async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[st
 
 @QUEUES.command(
     "update",
-    "change options of a queue; its messages and other options are kept",
+    "change the limits or other options of a queue or a tenant",
     _NAME,
-    _GROUP,
+    add_group_flag,
     partial(add_option_flags, fields=[each for each in FIELDS if not each.is_fixed], is_change=True),
     argument("--dead-letters", action="store_true", help="give it the dead-letter queue NAME-dlq"),
     argument(
@@ -220,7 +221,7 @@ async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResu
     return CommandResult(queue, describe_queue(queue))
 
 
-@QUEUES.command("pause", "stop the deliveries of a queue; publishes and acks go on", _NAME, _GROUP)
+@QUEUES.command("pause", "stop the deliveries of a queue or a tenant; publishes and acks go on", _NAME, add_group_flag)
 async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.group is not None:
         return await change_group(client, arguments, QueueOptions(paused=True))
@@ -231,7 +232,7 @@ async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
     return CommandResult(queue, f"queue {queue.name} is paused{unacked}")
 
 
-@QUEUES.command("resume", "end the pause of a queue", _NAME, _GROUP)
+@QUEUES.command("resume", "end the pause of a queue or a tenant", _NAME, add_group_flag)
 async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.group is not None:
         return await change_group(client, arguments, QueueOptions(paused=False))
@@ -241,12 +242,16 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
         raise CommandFailed(
             f"queue {queue.name} is still paused by the {source} {name}; remove the key `paused` from that policy"
         )
-    still = f"; {format_count(queue.flow.paused_groups, 'group')} still paused" if queue.flow.paused_groups else ""
+    paused = queue.flow.paused_groups
+    still = f"; {format_count(paused, name_groups(queue))} still paused" if paused else ""
     return CommandResult(queue, f"queue {queue.name} is resumed{still}")
 
 
 QUEUES.command(
-    "overrides", "list the groups of a queue that are paused or have limits of their own", _NAME, aliases=["exceptions"]
+    "overrides",
+    "list the tenants, or groups, that are paused or have limits of their own",
+    _NAME,
+    aliases=["exceptions"],
 )(list_overrides)
 
 
@@ -324,7 +329,8 @@ QUEUES.command(
     repeatable(
         "--by",
         metavar="FIELD",
-        help="group, job, state, job_state, reason, source, error, error_type, cause or header:NAME; repeatable",
+        help="tenant or group, job, state, job_state, reason, source, error, error_type, cause or header:NAME; "
+        "repeatable",
     ),
     argument("--top", type=integer_parser(1), default=20, help="number of values to show (default: %(default)s)"),
     add_filter_flags,

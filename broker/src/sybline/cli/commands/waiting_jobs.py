@@ -4,7 +4,7 @@ from argparse import Namespace
 
 from sybline import limits
 from sybline.cli.arguments import UsageError
-from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
+from sybline.cli.commands.filter_flags import check_ids_stand_alone, read_filter
 from sybline.cli.commands.scans import Counted, Jobs, describe_released, read_limit
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
@@ -60,9 +60,9 @@ async def preview_run_now(client: MemberClient, arguments: Namespace) -> str | N
 async def run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
     """End the delay or the backoff of the matching messages."""
     check_ids_stand_alone(arguments)
-    wanted, (most, cursor) = read_filter(arguments), read_limit(arguments)
-    request = pb.RunMatchingRequest(name=arguments.name, filter=wanted, all=not list_conditions(wanted), cursor=cursor)
+    jobs, (most, cursor) = Jobs(client, arguments), read_limit(arguments)
     if arguments.id:
-        request = pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)
-    released = (await Jobs(client, arguments).run(Scan(request, most))).released
+        released = (await jobs.run(Scan(pb.RunMatchingRequest(name=arguments.name, ids=arguments.id)))).released
+    else:
+        released = await jobs.run_now(arguments.name, read_filter(arguments), most, cursor=cursor)
     return CommandResult({"released": released}, describe_released(released))
