@@ -7,14 +7,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from playwright.async_api import Browser, Page, ViewportSize
+from playwright.async_api import Browser, Page, ViewportSize, expect
 
 from sybline.console.history import EVERY_S, KEPT
 from tests.integration.incident import Incident, delete_the_flood, select_the_mail_errors
 from tests.support.amqp import serving_amqp
 from tests.support.browsers import chromium, open_page
-from tests.support.console_scene import PAGES, log_in, open_shop, serve_console, show
-from tests.support.job_scene import fail_a_job, run_jobs
+from tests.support.console_scene import PAGES, log_in, move_to, open_shop, serve_console, show
+from tests.support.job_scene import SLOWER, fail_a_job, run_jobs
+from tests.support.python_client import connect
 
 FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
 FAILED_AT: Final = datetime(2030, 1, 31, 8, 12, 38, tzinfo=UTC)
@@ -50,6 +51,7 @@ async def main() -> None:
                 await page.evaluate(FIX_ADDRESSES)
                 (FOLDER / f"{name}-{look}.webp").write_bytes(await take(page))
         await _picture_the_jobs(browser)
+        await _picture_a_backlog(browser)
         await _picture_a_job(browser)
         await _picture_the_incident(browser)
 
@@ -58,12 +60,37 @@ async def _picture_the_jobs(browser: Browser) -> None:
     async with serving_amqp(cluster_id="shop-production") as amqp, serve_console(amqp.api) as address:
         await run_jobs(amqp, minutes=62)
         page = await open_page(browser, address)
-        await page.set_viewport_size(DESK | {"height": 620})
+        await page.set_viewport_size(DESK | {"height": 660})
         await page.goto("/jobs")
         await log_in(page)
         await page.mouse.move(0, 0)
         await page.get_by_text("slower").wait_for()
+        await page.get_by_role("link", name="Waiting 2").last.wait_for()
         (FOLDER / "jobs-light.webp").write_bytes(await take(page))
+
+
+async def _picture_a_backlog(browser: Browser) -> None:
+    async with serving_amqp(cluster_id="shop-production") as amqp, serve_console(amqp.api) as address:
+        amqp.api.log.advance(FAILED_AT.timestamp() - amqp.api.clock.wall_ms() / 1000)
+        await run_jobs(amqp, minutes=3)
+        async with connect(amqp.api) as broker:
+            await broker.create_queue("payments", job_figures="always", group_max_unacked=2, dead_letters=True)
+            for order in range(10_500, 10_963):
+                headers = {"task": SLOWER, "id": f"order-{order}"}
+                await broker.publish("payments", b'[["megastore", %d], {}, {}]' % order, headers, group="megastore")
+            async with broker.consume("payments", prefetch=4, client_name="billing@node-7") as worker:
+                await worker.receive()
+                page = await open_page(browser, address)
+                await page.clock.set_fixed_time(amqp.api.clock.wall_ms() / 1000)
+                await page.set_viewport_size(DESK | {"height": 720})
+                await page.goto("/")
+                await log_in(page)
+                for name, path in (("overview", "/"), ("queue", "/queues?name=payments")):
+                    await move_to(page, path)
+                    await page.mouse.move(0, 0)
+                    await page.get_by_text("Tenant megastore").wait_for()
+                    await expect(page.locator("main")).not_to_contain_text("0+")
+                    (FOLDER / f"job-{name}-light.webp").write_bytes(await take(page))
 
 
 async def _picture_a_job(browser: Browser) -> None:
@@ -93,7 +120,7 @@ async def _picture_the_incident(browser: Browser) -> None:
         await select_the_mail_errors(page)
         await page.evaluate(DRAW_ANEW)
         await page.mouse.move(0, 0)
-        await page.evaluate("scrollBy(0, document.querySelector('.breakdown').getBoundingClientRect().top - 16)")
+        await page.evaluate("scrollTo(0, 0)")
         (FOLDER / "finding-jobs.webp").write_bytes(await _capture(page))
 
 

@@ -75,29 +75,29 @@ class Incident:
 
 async def delete_the_flood(page: Page) -> None:
     """Follow the section "Whose backlog is it?" in the console."""
-    largest = page.get_by_label("Largest groups and jobs").locator("tbody td")
+    largest = page.get_by_label("Largest tenants and jobs").locator("tbody td")
     jobs = ["crm.sync", "302", "shop.send_invoice", "12"]
     with patch.object(scans, "CALL_S", HANG_S):  # The page counts for one call, which must cover all on a busy machine.
         await move_to(page, "/queues?name=reports")
         await expect(largest).to_contain_text(["acme", "305", "globex", "7", "initech", "2", *jobs])
-    await page.get_by_role("link", name="acme", exact=True).click()
-    await expect(page.get_by_text("The first 50 that match. There may be more.")).to_be_visible()
-    await page.get_by_label("Search messages").press("End")
+    await page.get_by_role("link", name="acme 305").click()
+    await expect(page.get_by_text("The first 20 that match. There may be more.")).to_be_visible()
+    await page.get_by_label("Search jobs").press("End")
     await page.keyboard.type(" job:crm.sync")
     await page.get_by_role("button", name="Delete matching").click()
-    await expect(page.get_by_role("dialog")).to_contain_text("Matching: 300 messages.")
+    await expect(page.get_by_role("dialog")).to_contain_text("Matching: 300 jobs.")
     await expect(page.locator("dialog .command code")).to_have_text(
-        "sybline queues purge reports --group acme --job crm.sync"
+        "sybline queues purge reports --tenant acme --job crm.sync"
     )
     await page.get_by_label("Type reports").fill("reports")
-    await fill(page, "Delete the messages", "300 messages deleted.")
-    await expect(page.get_by_text("No message matches.")).to_be_visible()
+    await fill(page, "Delete the jobs", "300 jobs deleted.")
+    await expect(page.get_by_text("No job matches.")).to_be_visible()
 
 
 async def select_the_mail_errors(page: Page) -> None:
     """Follow the section "Why did these fail?" in the console, up to the picture."""
-    await page.get_by_role("link", name="Dead letters", exact=True).click()
-    await expect(page.get_by_role("row", name="reports-dlq")).to_contain_text("14 rejected by a consumer")
-    await page.get_by_role("link", name="reports-dlq").click()
+    await page.get_by_role("link", name="Failed jobs", exact=True).click()
+    await expect(page.get_by_role("row", name="reports")).to_contain_text("14 rejected by a worker")
+    await page.get_by_role("link", name="reports", exact=True).click()
     await page.get_by_role("link", name="ConnectionError").click()
     await expect(page.get_by_text("All that match: 12.")).to_be_visible()

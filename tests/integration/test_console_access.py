@@ -6,7 +6,7 @@ from playwright.async_api import Page, expect
 
 from tests.support.amqp import serving_amqp
 from tests.support.browsers import chromium, open_page, watch_for_faults
-from tests.support.console_scene import PAGES, log_in, open_shop, serve_console, show
+from tests.support.console_scene import PAGES, log_in, move_to, open_shop, serve_console, show
 from tests.support.job_scene import run_jobs
 
 pytestmark = pytest.mark.integration
@@ -39,10 +39,15 @@ async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
             await log_in(page)
             await page.get_by_text("slower").wait_for()
             faults += await find_faults(page, "jobs")
-            for name in ("Overview", "Queues", "Jobs", "Dead letters", "Schedules"):
-                box = await page.locator("#nav").get_by_role("link", name=name).bounding_box()
+            for name in ("Overview", "Queues", "Jobs", "Failed jobs", "Schedules"):
+                box = await page.locator("#nav").get_by_role("link", name=name, exact=True).bounding_box()
                 assert 0 <= box["x"] <= PHONE["width"] - box["width"], f"a phone's bar lacks {name}"
-            await page.get_by_role("link", name="Failed").first.click()
+            for path in ("/", "/queues", "/queues?name=shop", "/queues?name=shop-dlq"):
+                await move_to(page, path)
+                await page.get_by_label("Jobs by state").wait_for()
+                faults += await find_faults(page, f"jobs in {path}")
+            await move_to(page, "/jobs")
+            await page.get_by_role("link", name="Failed", exact=True).first.click()
             await page.get_by_label("Select message 1", exact=True).check()
             await page.get_by_label("Search all queues").fill("state:")
             faults += await find_faults(page, "search")

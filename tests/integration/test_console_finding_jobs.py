@@ -29,7 +29,7 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
     await incident.set_the_scene()
     await log_in(page)
     await delete_the_flood(page)
-    await page.get_by_label("Search messages").fill("globex-6")
+    await page.get_by_label("Search jobs").fill("globex-6")
     await page.keyboard.press("Enter")
     cells = page.locator(".messages tbody tr:visible td")
     await expect(cells).to_contain_text(
@@ -41,9 +41,9 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
         await expect(page.locator(".messages .preview small")).to_contain_text([MAIL_ERROR] * 12)
         await expect(page.locator(".messages tr:not(.full) td:last-child")).to_have_text(["1"] * 12)  # Failed
         (incident.directory / "mail-server-is-up").touch()
-        await page.get_by_role("button", name="Redrive matching").click()
-        await expect(page.get_by_role("dialog")).to_contain_text("Matching in reports-dlq: 12 messages.")
-        await fill(page, "Redrive", "12 messages moved.")
+        await page.get_by_role("button", name="Retry matching").click()
+        await expect(page.get_by_role("dialog")).to_contain_text("Matching in reports: 12 jobs.")
+        await fill(page, "Retry", "12 jobs retried.")
         await incident.wait_for_invoices()
     assert total(amqp.api, "reports-dlq") == 2
 
@@ -171,13 +171,13 @@ async def test_search_at_the_top_covers_all_queues_and_forgives_while_deleting_s
     await search(page, "customer:acme")
     await expect(page.get_by_role("status")).to_contain_text("No message matches in 2 queues. customer: is no key")
 
-    await page.get_by_label("Search all queues").fill("gr")
-    await page.get_by_role("option", name="group:").first.click()
-    await expect(page.get_by_role("listbox").get_by_role("option")).to_have_text(["group:acme", 'group:"Café Noir"'])
+    await page.get_by_label("Search all queues").fill("ten")
+    await page.get_by_role("option", name="tenant:").first.click()
+    await expect(page.get_by_role("listbox").get_by_role("option")).to_have_text(["tenant:acme", 'tenant:"Café Noir"'])
     for key in ("ArrowUp", "Enter", *"send_invoice", "Enter"):
         await page.keyboard.press(key)
     await page.get_by_role("link", name="billing-eu").click()
-    exact = page.get_by_label("Search messages")
+    exact = page.get_by_label("Search jobs")
     await expect(exact).to_have_value('group:"Café Noir" job:billing.tasks.send_invoice')
     await expect(page.get_by_text("All that match: 1.")).to_be_visible()
     await exact.fill("job:send_invoice")
@@ -261,12 +261,12 @@ async def test_selected_rows_are_run_now_deleted_and_redriven(page: Page, api: A
 async def test_jobs_that_fail_or_slow_down_now_come_first_and_lead_to_their_messages(page: Page, amqp: Amqp) -> None:
     await run_jobs(amqp, minutes=7)
     await log_in(page)
-    await page.get_by_role("link", name="Jobs").click()
+    await page.get_by_role("link", name="Jobs", exact=True).click()
     await expect(page.locator("td.text b")).to_contain_text([FAILING, SLOWER, "facturación", "update_product"])
     failed = total(amqp.api, "shop-dlq")
     flags = [f"failing: {failed} in 5 min", re.compile(r"^slower: [23]\d\d ms → 2\.\d s$")]
     await expect(page.locator("td.text .warn")).to_have_text(flags)
-    await expect(page.get_by_label("What the figures lack")).to_contain_text("cover only the last")
+    await expect(page.get_by_text("cover only the last")).to_be_visible()
     for job, link, calls in (
         (SLOWER, "Waiting", ["charge('Café Noir'"] * 2),
         (SLOWER, "Running", ["charge('Café Noir'"]),
@@ -325,8 +325,8 @@ async def test_page_of_a_job_follows_it_and_its_frames_and_worker_stay_text(page
             await expect(page.locator(".part code")).to_contain_text(f"SIGKILL 'a&b#{HOSTILE}'")
             await message.reject(error=f"KeyError\n  at {HOSTILE}:1 in f")
     await expect(page.locator(".part pre")).to_have_text(f"at {HOSTILE}:1 in f")
-    await page.get_by_role("button", name="Redrive").click()
-    await fill(page, "Redrive", "1 message moved.")
+    await page.get_by_role("button", name="Retry").click()
+    await fill(page, "Retry", "1 job retried.")
     await expect(page.locator(".state")).to_have_text("waiting")
 
 

@@ -34,6 +34,7 @@ from sybline.console.browser import (
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
 from sybline.console.history import Histories, History, ShownQueue, sum_series
+from sybline.console.job_queues import add_job_fields, fetch_job_queue, fetch_retries, summarise_jobs
 from sybline.console.managed import ManagedObjects
 from sybline.console.members import fetch_members_overview
 from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
@@ -126,6 +127,8 @@ class Console:
             "/first-queues": {"GET": operation(self._first_queue_page)},
             "/dead-letters": {"GET": operation(self._get_dead_letter_queues, query=(_ALL, _VHOST))},
             "/queue": {"GET": operation(self._get_queue, query=("name", _VHOST))},
+            "/job-queue": {"GET": operation(self._get_job_queue, query=("name", _VHOST))},
+            "/retries": {"GET": operation(self._get_retries, query=("name", _VHOST))},
             "/call/{service}/{method}": {"POST": operation(self._forward_rpc, reads_body=True)},
         }
         if self._sign_on is not None:
@@ -264,13 +267,15 @@ class Console:
         """Record these queues' statistics in the history, and return their table rows."""
         history = self._history(vhost)
         history.record_samples(queues, self._clock.monotonic_s())
-        return [history.build_row(queue) | {"vhost": vhost} for queue in queues]
+        rows = [history.build_row(queue) | {"vhost": vhost} for queue in queues]
+        add_job_fields(rows, queues)
+        return rows
 
     async def _get_dead_letter_queues(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
         shown = await self._list_queue_rows(request)
         holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
-        return JSONResponse({"queues": holding, "total": len(shown)})
+        return JSONResponse({"queues": holding, "total": len(shown), "has_jobs": any("jobs" in each for each in shown)})
 
     async def _get_traffic(self, request: Request) -> Response:
         """Return the combined recent traffic, the queues with the worst problems, and a summary per virtual host."""
@@ -282,6 +287,7 @@ class Console:
             [self._history(each.selector).summed_series(each.queues) for each in listings]
         )
         queues = {"total": sum(map(len, rows)), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
+        queues["job_queues"] = summarise_jobs([shown for some in rows for shown in some])
         vhosts = list(map(_summarise_vhost, listings, rows))
         return JSONResponse({**queues, "vhosts": vhosts, "ready": ready, "ins": rates_in, "outs": rates_out})
 
@@ -293,6 +299,12 @@ class Console:
         ready, rates_in, rates_out = self._history(session.vhost).time_series(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
+
+    async def _get_job_queue(self, request: Request) -> Response:
+        return JSONResponse(await fetch_job_queue(self._session(request), request.query_params.get("name", "")))
+
+    async def _get_retries(self, request: Request) -> Response:
+        return JSONResponse(await fetch_retries(self._session(request), request.query_params.get("name", "")))
 
     # --- changes ---
     async def _forward_rpc(self, request: Request) -> Response:

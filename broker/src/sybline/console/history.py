@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
 
+from sybline.client.job_queues import effective_options
 from sybline.console.troubles import (
     REJECTED_WITHIN_S,
     QueueProblem,
@@ -92,7 +93,7 @@ class History:
         For a stream, `out` is always None.
         """
         known, counts = self._queues[queue.name], queue.counts
-        options = queue.effective_options if queue.HasField("effective_options") else queue.options
+        options = effective_options(queue)
         troubles = self.troubles(queue)
         trend = list(known.ready)[-_TREND:]
         if trend.count(trend[0]) == len(trend):

@@ -157,6 +157,18 @@ export const hasVhost = () => showsAll() || (user.vhosts.length ? user.vhosts.so
 /** Return whether one of `knownVhosts` is that of the address bar. */
 export const isCurrentVhost = (vhost) => (namedVhost() ? vhost.name === namedVhost() : vhost.is_default);
 
+const JOBS = `jobs ${BASE}`;
+
+/** Return whether a page of this tab has found job queues. Asking would take a list of all queues. */
+export const hasJobs = () => sessionStorage.getItem(JOBS) === "true";
+
+/** Note whether there are job queues. A page that shows only a part of the cluster cannot deny that. */
+export function noteJobs(exist) {
+  if (exist === hasJobs() || (!exist && canShowAll() && !showsAll())) return;
+  sessionStorage.setItem(JOBS, exist);
+  dispatchEvent(new Event("jobs"));
+}
+
 /** Return whether the console offers single sign-on. */
 export const hasSingleSignOn = () => Boolean(user.has_sso);
 

@@ -2,44 +2,51 @@
 import { can } from "./api.js";
 import { button, count, h, messages, put, setText, table } from "./dom.js";
 import { callWhenFree, Counts, lacksField, pathOfSearch, scan, term } from "./scan.js";
+import { inWords, t, titled } from "./words.js";
 
 const SHOWN = 10;
+const CHIPS = 6;
 const TITLES = { group: "Group", job: "Job", cause: "Error", error_type: "Error", error: "Error" };
 const FOR_OLDER_MEMBERS = { cause: "error_type", error_type: "error" };
 
 /**
- * Return the section, and `begin(queue)`, which loads it for a queue as GetQueue returns it.
+ * Return the section, the `chips` of its largest groups, and `begin(queue)`, which loads it for a queue as GetQueue returns it.
  * search(text): Shows the messages that match a search.
  * actionsOf(group): Returns the buttons for a group.
  */
 export function breakdown(name, search, actionsOf) {
   const lists = Object.fromEntries(Object.keys(TITLES).map((by) => [by, h("div", { hidden: true, "data-by": by })])),
     note = h("p"),
+    chips = h("div.chips.tenants", { role: "group", "aria-label": "Largest tenants" }),
     rest = button("Count all", () => countOn(true));
   const section = h(
     "section.card.table.breakdown",
-    { hidden: true, "aria-label": "Largest groups and jobs" },
-    h("header.head", h("div", h("h2", "Largest groups and jobs"), note), rest),
+    { hidden: true, "aria-label": t`Largest groups and jobs` },
+    h("header.head", h("div", h("h2", t`Largest groups and jobs`), note), rest),
     h("div.lists", Object.values(lists)),
   );
   let request, counts, isIndexed;
 
   const hasActions = (by) => by === "group" && isIndexed && can("CreateQueue", name);
 
-  function drawRow(by, value, total) {
-    const q = term(by.replace("_", "-"), value),
-      example = by in FOR_OLDER_MEMBERS && counts.examples.get(value);
+  function drawLink(kind, by, value, ...children) {
+    const q = term(inWords(by).replace("_", "-"), value);
     function onclick(event) {
       if (event.metaKey || event.ctrlKey || event.shiftKey) return;
       event.preventDefault();
       event.stopPropagation(); // A new page would count again.
       search(q);
     }
+    return h(kind, { href: pathOfSearch(name, q), title: value, onclick }, value, children);
+  }
+
+  function drawRow(by, value, total) {
+    const example = by in FOR_OLDER_MEMBERS && counts.examples.get(value);
     return h(
       "tr",
       h(
         "td.name",
-        h("a", { href: pathOfSearch(name, q), title: value, onclick }, value),
+        drawLink("a", by, value),
         example && example !== value && h("small.example", { title: example }, example),
       ),
       h("td.n", count(total)),
@@ -52,7 +59,9 @@ export function breakdown(name, search, actionsOf) {
     const rows = pairs.slice(0, SHOWN).map(([value, total]) => drawRow(by, value, total)),
       title = TITLES[by] + (distinct > rows.length ? ` (${rows.length} of ${count(distinct)})` : "");
     const columns = { [title]: "", Messages: "n", ...(hasActions(by) && { Actions: "" }) };
-    put(lists[by], table(columns, h("tbody", rows))).hidden = !rows.length;
+    put(lists[by], table(titled(columns), h("tbody", rows))).hidden = !rows.length;
+    const drawChip = ([value, total]) => drawLink("a.chip", by, value, " ", h("i", count(total)));
+    if (by === "group") put(chips, pairs.length > 0 && h("span", "Tenants"), pairs.slice(0, CHIPS).map(drawChip));
     section.hidden = Object.values(lists).every((list) => list.hidden) && rest.hidden;
   }
 
@@ -101,5 +110,5 @@ export function breakdown(name, search, actionsOf) {
     if (isIndexed) listGroups().catch(fail);
     countOn(false);
   }
-  return { section, begin };
+  return { section, chips, begin };
 }

@@ -1,10 +1,11 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
 import { namedVhost, pathOf } from "./address.js";
-import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
+import { fetchListing, hasJobs, loadVerdicts, mayTry, noteJobs, vhostOf } from "./api.js";
 import { age, button, count, h, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { countRedrivable, explain, redriveDialog } from "./redrive.js";
 import { Counts, pathOfSearch, scan, term } from "./scan.js";
+import { inWords, speakOfJobs, t } from "./words.js";
 
 const COLUMNS = [
   // title, class, and the value to sort by
@@ -31,13 +32,14 @@ function describeReasons({ name, origin, vhost }, { counts, problem }) {
   const reasons = counts.largest("reason").filter(([reason]) => reason || origin !== null);
   const links = reasons.map(([reason, total], at) => {
     const href = pathOfSearch(name, reason && term("reason", reason), vhost);
-    return [at > 0 && ", ", h("a", { href }, `${count(total)} ${explain(reason)}`)];
+    return [at > 0 && ", ", h("a", { href }, `${count(total)} ${inWords(explain(reason))}`)];
   });
   return [...links.flat(), !counts.progress.complete && " so far …"];
 }
 
 export function deadLettersPage(main) {
   const rows = h("tbody"),
+    heading = h("h1", hasJobs() ? "Failed jobs" : "Dead letters"),
     none = h("p.none");
   const details = new Map(); // By `keyOf`: {counts, problem, ready, dueMs}, where `ready` is as of that count.
   let queues = [],
@@ -69,7 +71,7 @@ export function deadLettersPage(main) {
   });
   more.hidden = true;
   main.append(
-    h("header.head", h("h1", "Dead letters")),
+    h("header.head", heading),
     h("div.tools", h("label.search", filter, h("kbd", "/"))),
     h("div.card.table", h("table", h("thead", h("tr", heads, h("td"))), rows), none, more),
   );
@@ -77,7 +79,7 @@ export function deadLettersPage(main) {
   function drawRow(queue) {
     const { name, origin, vhost } = queue,
       total = countRedrivable(queue),
-      redrive = button("Redrive", () => redriveDialog({ queue: name, origin, total, vhost }));
+      redrive = button(t`Redrive`, () => redriveDialog({ queue: name, origin, total, vhost }));
     const from = h("td.wide"),
       why = h("td.reasons");
     function drawDetails() {
@@ -90,7 +92,7 @@ export function deadLettersPage(main) {
     shown.push([queue, drawDetails]);
     return h(
       "tr",
-      h("td.name", h("a", { href: keyOf(queue), title: name }, name), h("small.in", vhostOf(queue))),
+      h("td.name", h("a", { href: keyOf(queue), title: name }, queue.failed_of ?? name), h("small.in", vhostOf(queue))),
       from,
       h("td.n", count(total)),
       why,
@@ -111,7 +113,7 @@ export function deadLettersPage(main) {
     shown = [];
     rows.replaceChildren(...matching.slice(0, most).map(drawRow));
     more.hidden = matching.length <= most;
-    setText(none, matching.length ? "" : queues.length ? "No queue matches." : "There are no dead letters.");
+    setText(none, matching.length ? "" : queues.length ? "No queue matches." : t`There are no dead letters.`);
     countShown();
   }
 
@@ -164,6 +166,10 @@ export function deadLettersPage(main) {
     list,
     (found) => {
       ({ queues } = found);
+      noteJobs(found.has_jobs);
+      speakOfJobs(found.has_jobs && queues.every((queue) => queue.failed_of));
+      setText(heading, found.has_jobs ? "Failed jobs" : "Dead letters");
+      heads.forEach((head, at) => setText(head.firstChild, inWords(COLUMNS[at][0])));
       arrange();
     },
     { still: rows },

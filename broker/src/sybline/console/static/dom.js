@@ -1,4 +1,5 @@
 // Builds elements without HTML strings. External text always becomes a text node, so it cannot inject markup.
+import { inWords } from "./words.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -75,7 +76,7 @@ const whole = new Intl.NumberFormat("en");
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 
 export const count = (n) => whole.format(Math.round(n));
-export const messages = (n) => `${count(n)} ${Number(n) === 1 ? "message" : "messages"}`;
+export const messages = (n) => `${count(n)} ${inWords(Number(n) === 1 ? "message" : "messages")}`;
 export const short = (n) => (n < 10000 ? whole.format(Math.round(n)) : compact.format(n));
 export const rate = (n) => (n === null ? "–" : n === 0 ? "0" : n < 10 ? n.toFixed(1) : short(n));
 

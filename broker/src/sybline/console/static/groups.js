@@ -3,6 +3,7 @@ import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { describeRate } from "./options.js";
+import { inWords, t, titled } from "./words.js";
 
 const SHOWN = 100;
 const COLUMNS = { Group: "", Paused: "", "Rate limit": "n", "Max unacked": "n wide", Messages: "n wide", Actions: "" };
@@ -14,9 +15,11 @@ const LIMITS = [
 const NAME_FIELD = { name: "group", label: "Group", hint: "it needs no messages yet", required: true };
 const NO_MESSAGES = "The group has no messages (scheduled ones not counted), so check its name.";
 
+const worded = (field) => ({ ...field, label: inWords(field.label), hint: inWords(field.hint) });
+
 async function change(name, group, options, done) {
   const { groups, warnings } = await call("Queues/ConfigureGroups", { name, groups: [{ group, options }] });
-  const unknown = groups[0].messages === "0" && options.paused !== false ? [NO_MESSAGES] : [];
+  const unknown = groups[0].messages === "0" && options.paused !== false ? [inWords(NO_MESSAGES)] : [];
   return [done, ...unknown, ...warnings.map((each) => `Warning: ${each}.`)].join(" ");
 }
 
@@ -24,11 +27,11 @@ async function change(name, group, options, done) {
 function setPaused(name, group, paused) {
   const nameOf = (given) => group ?? given.group.trim();
   ask({
-    title: `${paused ? "Pause" : "Resume"} ${group ? `group ${group}` : "a group"}`,
-    text: paused ? "Consumers get no further messages of this group. The others go on." : "It takes its turns again.",
-    fields: group ? [] : [NAME_FIELD],
+    title: `${paused ? "Pause" : "Resume"} ${group ? t`group ${group}` : t`a group`}`,
+    text: paused ? t`Consumers get no further messages of this group. The others go on.` : "It takes its turns again.",
+    fields: group ? [] : [worded(NAME_FIELD)],
     action: paused ? "Pause" : "Resume",
-    shown: (given) => command(`queues ${paused ? "pause" : "resume"}`, name, ["--group", nameOf(given)]),
+    shown: (given) => command(`queues ${paused ? "pause" : "resume"}`, name, [t`--group`, nameOf(given)]),
     run: (given) => change(name, nameOf(given), { paused }, `${nameOf(given)} is ${paused ? "paused" : "resumed"}.`),
   });
 }
@@ -37,13 +40,13 @@ function setLimits(name, group, options = {}) {
   const nameOf = (given) => group ?? given.group.trim();
   const values = { ...options, rate_limit: describeRate(options) };
   const filled = (given) => LIMITS.map(({ name: key }) => [key, given[key].trim()]).filter(([, value]) => value);
-  const flags = (given) => filled(given).map(([key, value]) => [`--${key.replace("_", "-")}`, value]);
+  const flags = (given) => filled(given).map(([key, value]) => [inWords(`--${key.replace("_", "-")}`), value]);
   ask({
-    title: `Limits of ${group ? `group ${group}` : "a group"}`,
-    text: "They replace the queue's limits per group. An empty field stays as it is, and 0 removes the group's own limit.",
-    fields: [...(group ? [] : [NAME_FIELD]), ...LIMITS.map((each) => ({ ...each, value: values[each.name] ?? "" }))],
+    title: `Limits of ${group ? t`group ${group}` : t`a group`}`,
+    text: t`They replace the queue's limits per group. An empty field stays as it is, and 0 removes the group's own limit.`,
+    fields: [...(group ? [] : [NAME_FIELD]), ...LIMITS].map((each) => ({ ...worded(each), value: values[each.name] })),
     action: "Change",
-    shown: (given) => command("queues update", name, ["--group", nameOf(given)], ...flags(given)),
+    shown: (given) => command("queues update", name, [t`--group`, nameOf(given)], ...flags(given)),
     run: async (given) =>
       filled(given).length
         ? change(name, nameOf(given), Object.fromEntries(filled(given)), "The limits were updated.")
@@ -58,17 +61,17 @@ function setLimits(name, group, options = {}) {
 export function groupOverrides(name) {
   const rows = h("tbody"),
     note = h("p"),
-    list = table(COLUMNS, rows);
+    list = table(titled(COLUMNS), rows);
   const mayChange = () => can("CreateQueue", name);
   const adding = h(
     "div.actions",
-    button("Pause a group", () => setPaused(name, undefined, true)),
-    button("Limit a group", () => setLimits(name)),
+    button(t`Pause a group`, () => setPaused(name, undefined, true)),
+    button(t`Limit a group`, () => setLimits(name)),
   );
   const section = h(
     "section.card.table",
-    { hidden: true, "aria-label": "Overrides for groups" },
-    h("header.head", h("div", h("h2", "Overrides for groups"), note), adding),
+    { hidden: true, "aria-label": t`Overrides for groups` },
+    h("header.head", h("div", h("h2", t`Overrides for groups`), note), adding),
     list,
   );
   let known = new Map(),
@@ -110,7 +113,7 @@ export function groupOverrides(name) {
     list.hidden = !total;
     section.hidden = !(total || (mayChange() && (effective?.group_max_unacked || effective?.group_rate_limit)));
     const cut = `The first ${groups.length} of ${count(total)}. \`sybline queues overrides\` lists all.`;
-    setText(note, total ? (isWhole ? "" : cut) : "No group is paused or has limits of its own.");
+    setText(note, total ? (isWhole ? "" : cut) : t`No group is paused or has limits of its own.`);
     const names = JSON.stringify([...known.keys()]);
     if (names !== before) rows.replaceChildren(...groups.map(drawRow)); // New rows would drop the focus.
     before = names;

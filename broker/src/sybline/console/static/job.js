@@ -1,6 +1,6 @@
 // A job's page. Its address has the job's queue and id, which stay the same through retries, failure and a redrive.
 import { namedObject, namedVhost, pathOf } from "./address.js";
-import { fetchData, loadVerdicts } from "./api.js";
+import { fetchData, loadVerdicts, noteJobs } from "./api.js";
 import { command } from "./dialog.js";
 import { h, icon, moment, pairs, put, setText } from "./dom.js";
 import { drawRuns } from "./job_runs.js";
@@ -8,6 +8,7 @@ import { watch, weighTime } from "./live.js";
 import { drawError, drawMessage, drawState } from "./message_details.js";
 import { actionButtons, BODY_BYTES } from "./message_list.js";
 import { callWhenFree, scan } from "./scan.js";
+import { speakOfJobs } from "./words.js";
 
 const RUNS_MAX = 100;
 
@@ -29,10 +30,11 @@ async function findRuns(name, filter, notes, isOpen) {
 
 /** Return [queue, message] for the job's messages. Queues take turns, so that a backlog hides no dead letter. */
 async function findMessages(name, filter, notes, goesOn) {
-  const { queues } = await fetchData("dead-letters"),
+  const { queues, has_jobs: hasJobs } = await fetchData("dead-letters"),
     others = queues.filter(({ origin }) => !origin || origin === name).map((each) => each.name);
   const cursors = new Map([name, ...others].map((place) => [place, ""])),
     found = [];
+  noteJobs(hasJobs);
   do {
     for (const [place, cursor] of [...cursors]) {
       cursors.delete(place);
@@ -87,6 +89,7 @@ export function jobPage(main) {
     return () => {};
   }
   main.append(h("a.up", { href: pathOf(name) }, icon("back"), name), h("header.head", title), body);
+  speakOfJobs(true);
   let before;
 
   async function load() {
@@ -110,7 +113,7 @@ export function jobPage(main) {
       found.length ? found.map(drawStored) : last && drawFinished(last),
       history.enabled && drawAttempts(history),
       notes.map((text) => h("p.soft", text)),
-      h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),
+      h("p.command", h("span", "Equivalent command"), h("code", command("jobs show", name, id))),
     );
   }
   return watch(load, draw);

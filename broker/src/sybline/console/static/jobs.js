@@ -1,8 +1,9 @@
 // The jobs page: the last hour of each job name, worst first, with links to its messages.
-import { call, listInVhosts, mayTry, vhostOf } from "./api.js";
+import { call, fetchListing, listInVhosts, mayTry, noteJobs, vhostOf } from "./api.js";
 import { count, duration, h, put, s, setText, table } from "./dom.js";
+import { examiner, refineSums, stateTiles } from "./job_counts.js";
 import { watch, weighTime } from "./live.js";
-import { pathOfSearch, pathOfWideSearch, term, timeTerm } from "./scan.js";
+import { callWhenFree, pathOfSearch, pathOfWideSearch, term, timeTerm } from "./scan.js";
 
 const SHOWN_MAX = 200;
 const JOB_WEIGHT = 20; // With its minutes, a job costs a poll as much as this many rows of another list.
@@ -19,6 +20,8 @@ const COLUMNS = {
   "Run p95": "n",
   "Last hour": "hour",
 };
+const COUNTED = { waiting: "Waiting", running: "Running" };
+const COUNTING_MS = 2000; // After this time, no further queue is counted until the next poll.
 const TURN_ON =
   "No queue that you may see counts its jobs. Use Celery's setup, or: sybline queues update QUEUE --job-figures always";
 
@@ -84,15 +87,16 @@ const drawTimes = (cell, times) =>
 
 function drawRow(each) {
   const { job, queue, vhost, failing, slower } = each,
-    search = (state) => `${job ? `${term("job", job)} ` : ""}state:${state}`,
+    search = (state, key = "state") => `${job ? `${term("job", job)} ` : ""}${key}:${state}`,
     place = [queue, vhostOf(each)].filter(Boolean).join(" in ");
   const mayPeek = mayTry("PeekQueue", { name: queue, vhost }),
     failed = search("failed") + (Number(each.failed) ? ` ${timeTerm("since", each.sinceMs)}` : "");
   const drawWarning = ({ job_state: state, text }) =>
     mayPeek ? h("a.warn", { href: pathOfSearch(queue, search(state), vhost) }, text) : h("span.warn", text);
   const links = [
-    h("a", { href: pathOfSearch(queue, search("waiting"), vhost) }, "Waiting"),
-    h("a", { href: pathOfSearch(queue, search("running"), vhost) }, "Running"),
+    ...Object.entries(COUNTED).map(([state, label]) =>
+      h("a", { href: pathOfSearch(queue, search(state, "job-state"), vhost) }, label, h("i", { "data-counts": state })),
+    ),
     h("a", { href: pathOfWideSearch(failed, vhost) }, "Failed"), // Any queue may hold its dead letters.
   ];
   return h(
@@ -132,9 +136,11 @@ async function listJobs() {
   ]);
   const jobs = lists.flatMap((list) => list.jobs.map((job) => judge(job, list)));
   jobs.sort((one, other) => BADNESS.map((of) => of(other) - of(one)).find(Boolean) ?? 0);
+  const describeGaps = (fits) => [...new Set(lists.flatMap(({ gaps }) => gaps.filter(fits).map(({ text }) => text)))];
   return {
     jobs,
-    gaps: [...new Set(lists.flatMap(({ gaps }) => gaps.map(({ text }) => text)))],
+    gaps: describeGaps(({ kind }) => kind !== "first_count"),
+    young: describeGaps(({ kind }) => kind === "first_count"), // Nothing was lost, so this is no warning.
     names: lists.reduce((sum, { total }) => sum + Number(total), 0),
     isOn: lists.some(({ queues }) => queues.length),
     total: Math.max(jobs.length * JOB_WEIGHT, weighTime(beganMs)),
@@ -146,7 +152,57 @@ function describeTotal(total, isOn) {
   return total ? "" : isOn ? "No job has run in the last hour." : TURN_ON;
 }
 
+/** Count the waiting and running jobs of the busiest queues by name, each in one call. Return `describeCount`. */
+async function countByName({ jobs: sums, busiest }) {
+  const endsMs = performance.now() + COUNTING_MS,
+    found = new Map();
+  const keyOf = (...parts) => JSON.stringify(parts),
+    isRestIdle = (state) => busiest.reduce((left, { jobs }) => left - jobs[state], sums[state]) === 0;
+  for (const queue of busiest) {
+    for (const state in COUNTED) {
+      const request = { name: queue.name, filter: { job_state: state }, by: ["job"] },
+        mayCount = performance.now() < endsMs && mayTry("PeekQueue", queue);
+      // After a failure the link has no number, and the list behind it reports the error.
+      const counts = queue.jobs[state]
+        ? mayCount && (await callWhenFree("CountMessages", request, queue.vhost).catch(() => false))
+        : null;
+      found.set(keyOf(queue.name, queue.vhost, state), counts);
+    }
+  }
+  return ({ queue, vhost, job, others }, state) => {
+    const key = keyOf(queue, vhost, state),
+      counts = found.has(key) ? found.get(key) : isRestIdle(state) && null;
+    if (counts === false || others || !job) return "";
+    const jobs = counts?.tallies[0].values.find(({ value }) => value === job)?.messages ?? 0;
+    return ` ${count(jobs)}${counts && !counts.progress.complete ? "+" : ""}`;
+  };
+}
+
 export function jobsPage(main) {
+  const tiles = stateTiles(),
+    young = h("p.soft.young");
+  let shown = [],
+    sums,
+    describeCount = () => "";
+  const drawSums = () => tiles.draw(refineSums(sums, sums.busiest, retries.refine)),
+    retries = examiner(() => sums.busiest, drawSums, { namesTenants: false });
+
+  function drawCounts() {
+    shown.forEach((each, at) => {
+      for (const cell of rows.rows[at].querySelectorAll("[data-counts]"))
+        setText(cell, describeCount(each, cell.dataset.counts));
+    });
+  }
+
+  async function countJobs() {
+    const beganMs = performance.now();
+    sums = (await fetchListing("traffic")).job_queues;
+    if (!rows.isConnected) return {};
+    noteJobs(sums.total > 0);
+    if (sums.total) drawSums();
+    retries.begin();
+    return { describe: await countByName(sums), total: weighTime(beganMs) };
+  }
   const rows = h("tbody"),
     missing = h("ul.card.troubles", { "aria-label": "What the figures lack" }),
     note = h("p.none");
@@ -160,13 +216,22 @@ export function jobsPage(main) {
         keys.map(([kind, name]) => h(`span.key.${kind}`, h("i"), name)),
       ),
     ),
+    tiles.section,
     missing,
     h("section.card.table.dense.jobs", table(COLUMNS, rows), note),
+    young,
   );
-  return watch(
+  const stopCounting = watch(countJobs, ({ describe }) => {
+    describeCount = describe;
+    drawCounts();
+  });
+  const stopListing = watch(
     listJobs,
-    ({ jobs, gaps, names, isOn }) => {
-      put(rows, jobs.slice(0, SHOWN_MAX).map(drawRow));
+    ({ jobs, gaps, young: notes, names, isOn }) => {
+      shown = jobs.slice(0, SHOWN_MAX);
+      put(rows, shown.map(drawRow));
+      drawCounts();
+      setText(young, notes.join(" "));
       put(
         missing,
         gaps.map((text) => h("li", h("span.warn", "incomplete"), text)),
@@ -175,4 +240,5 @@ export function jobsPage(main) {
     },
     { still: rows },
   );
+  return () => [stopCounting, stopListing, retries.stop].forEach((stop) => stop());
 }

@@ -19,9 +19,10 @@ const showError = (text) => setText(problem, text);
  * Poll `ask` and call `take(data, isAsked)` with each result. Return a function that stops polling.
  * isAsked: A dialog has just changed something, so the page must update.
  * still: An element that is not redrawn while it is hovered or focused, so that a click cannot hit the wrong row.
+ * isQuiet: A result does not clear the error that another poll of the page has shown.
  * failed: Receives the text of an error. By default, the text appears below the page.
  */
-export function watch(ask, take, { still, failed = showError } = {}) {
+export function watch(ask, take, { still, isQuiet, failed = showError } = {}) {
   let timer,
     before,
     polls = 0,
@@ -42,7 +43,7 @@ export function watch(ask, take, { still, failed = showError } = {}) {
     if (ended || number < polls) return; // An event may have started a newer poll meanwhile.
     timer = setTimeout(poll, EVERY_MS * Math.max(1, Math.ceil(weigh(data) / LISTED)));
     if (error) return failed(error.message);
-    showError("");
+    if (!isQuiet) showError("");
     const snapshot = still && JSON.stringify(data);
     const isFirst = before === undefined; // The pointer may rest where the link to this page was.
     if (still && !isAsked && !isFirst && (snapshot === before || isUsed(still))) return;

@@ -5,11 +5,13 @@ import {
   canAny,
   clusterName,
   forget,
+  hasJobs,
   hasVhost,
   identify,
   idleMs,
   knownVhosts,
   loadVerdicts,
+  me,
   noteUse,
   renew,
   send,
@@ -34,6 +36,7 @@ import { searchBox } from "./search_box.js";
 import { sessionsPage } from "./sessions.js";
 import { usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
+import { speakOfJobs } from "./words.js";
 
 const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed. A phone's bar has room for the first five.
@@ -50,6 +53,14 @@ const PAGES = [
   ["users", "Users", usersPage, ["ListAccounts"]],
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
+// In a cluster with jobs, the other pages stand under one heading.
+const JOB_PAGES = {
+  overview: "Overview",
+  queues: "Queues",
+  jobs: "Jobs",
+  "dead-letters": "Failed jobs",
+  schedules: "Schedules",
+};
 const SEARCH = ["search", "Search", searchPage]; // The box above every page leads there.
 const JOB = ["job", "Job", jobPage];
 const LISTS = ["jobs", "exchanges", "policies", "dead-letters", "schedules"];
@@ -95,6 +106,15 @@ const usable = () => PAGES.filter(([path, , , needed]) => !needed || canAny(need
 /** Return the entry of PAGES that the address bar names, or else the first. */
 const findPage = () => [...usable(), SEARCH, JOB].find(([path]) => path === namedPage()) ?? PAGES[0];
 
+const drawEntry = ([path, label]) =>
+  h("li", h("a", { href: link(path === "overview" ? "./" : path), "data-page": path }, icon(path), h("span", label)));
+
+const drawJobEntries = () => [
+  ...usable().flatMap(([path]) => (path in JOB_PAGES ? drawEntry([path, JOB_PAGES[path]]) : [])),
+  h("li.heading", "Broker"),
+  ...usable().flatMap((page) => (page[0] in JOB_PAGES ? [] : drawEntry(page))),
+];
+
 function drawNavigation(user) {
   const [current] = findPage();
   nav.replaceChildren(
@@ -105,15 +125,7 @@ function drawNavigation(user) {
       h("b", "Sybline"),
     ),
     h("div.place", h("p.cluster", clusterName()), vhostSelector()),
-    h(
-      "ul",
-      usable().map(([path, label]) =>
-        h(
-          "li",
-          h("a", { href: link(path === "overview" ? "./" : path), "data-page": path }, icon(path), h("span", label)),
-        ),
-      ),
-    ),
+    h("ul", hasJobs() ? drawJobEntries() : usable().map(drawEntry)),
     drawFoot(user),
   );
   const entry = nav.querySelector(`[data-page="${current}"]`);
@@ -153,11 +165,12 @@ async function show() {
     history.replaceState(null, "", pathIn(knownVhosts()[0], namedPage()));
     return show();
   }
+  speakOfJobs(false);
   drawNavigation(user);
   put(main, hasVhost() && (can("PeekQueue") || showsAll()) && searchBox());
   const [path, title, page] = findPage();
   const name = path in PAGES_OF_ONE && namedObject();
-  setTitle(name || title, namedVhost());
+  setTitle(name || (hasJobs() && JOB_PAGES[path]) || title, namedVhost());
   leave = !hasVhost() ? missingVhostPage() : name ? PAGES_OF_ONE[path](main, name) : page(main);
   main.append(drawFoot(user));
 }
@@ -198,5 +211,6 @@ addEventListener("moved", async () => {
   main.focus({ preventScroll: true }); // otherwise the keyboard and screen readers begin again at the navigation
 });
 addEventListener("vhosts", show);
+addEventListener("jobs", () => nav.hasChildNodes() && drawNavigation(me()));
 addEventListener("login", askLogin);
 finishSignOn().then(show);

@@ -4,6 +4,7 @@ import { ask, command } from "./dialog.js";
 import { count, messages } from "./dom.js";
 import { redriveDialog } from "./redrive.js";
 import { callWhenFree, Counts, filterFlags, scan, withTotal } from "./scan.js";
+import { t } from "./words.js";
 
 const HELD = ["ready", "leased", "waiting", "delayed", "scheduled", "retained"];
 const REDRIVABLE = ["MESSAGE_STATE_READY", "MESSAGE_STATE_BLOCKED"];
@@ -17,7 +18,7 @@ async function countMatches(name, filter, by, say) {
     return say(`Counting: ${messages(counts.matched)} so far …`);
   }
   const isComplete = await scan("CountMessages", { name, filter, by: [by] }, take);
-  const result = counts.matched ? `Matching: ${messages(counts.matched)}.` : "No message matches.";
+  const result = counts.matched ? `Matching: ${messages(counts.matched)}.` : t`No message matches.`;
   return isComplete && say(result) ? counts : null;
 }
 
@@ -62,7 +63,7 @@ function purgeDialog({ name, title, text, filter = {}, seen, recount, select, wi
       throw new Error("Nothing was deleted: a member before 0.8.0 cannot stop at that number. Use the command.");
     });
     const left = (await withTotal(recount(progress), () => purged, "deleted")) ?? { total: 0, unacked: 0 };
-    const kept = !leased && left.unacked ? ` ${messages(left.unacked)} kept, because consumers have them.` : "",
+    const kept = !leased && left.unacked ? t` ${messages(left.unacked)} kept, because consumers have them.` : "",
       running = leased && purged ? " The jobs of unacked ones may still run." : "";
     return `${messages(purged)} deleted.${kept}${running}${describeOthers(deletable(left))}`;
   }
@@ -70,8 +71,8 @@ function purgeDialog({ name, title, text, filter = {}, seen, recount, select, wi
     title,
     text,
     typed: name,
-    fields: [{ name: "leased", label: "Also delete unacked messages", type: "checkbox" }],
-    action: "Delete the messages",
+    fields: [{ name: "leased", label: t`Also delete unacked messages`, type: "checkbox" }],
+    action: t`Delete the messages`,
     danger: true,
     shown: ({ leased }) => command("queues purge", name, ...filterFlags(filter), ["--unacked", leased]),
     run,
@@ -90,7 +91,7 @@ export function deleteAll({ name, counts, lost, done }) {
   purgeDialog({
     name,
     title: `Purge ${name}`,
-    text: lost(seen.total - seen.unacked) + (seen.unacked ? ` ${count(seen.unacked)} more are unacked.` : ""),
+    text: lost(seen.total - seen.unacked) + (seen.unacked ? t` ${count(seen.unacked)} more are unacked.` : ""),
     seen,
     recount: async () => sizeOf((await call("Queues/GetQueue", { name })).queue.counts),
     select: async () => ({ all: true, cursor: (await marked)?.progress.first_cursor }),
@@ -109,11 +110,11 @@ export async function deleteMatching({ name, filter, say, done }) {
   const seen = await recount(say);
   if (!seen?.total) return;
   const { total, unacked, cursor } = seen,
-    held = unacked ? `, of which ${count(unacked)} are unacked` : "";
+    held = unacked ? t`, of which ${count(unacked)} are unacked` : "";
   purgeDialog({
     name,
-    title: `Delete the matching messages of ${name}`,
-    text: `Matching: ${messages(total)}${held}. They will be lost. Messages that arrive from now on stay.`,
+    title: t`Delete the matching messages of ${name}`,
+    text: t`Matching: ${messages(total)}${held}. They will be lost. Messages that arrive from now on stay.`,
     filter,
     seen,
     recount,
@@ -146,17 +147,17 @@ export async function runMatching({ name, filter: searched, say, done }) {
   const request = { name, filter, count: counts.matched, cursor: counts.progress.first_cursor },
     released = () => counts.matched - request.count;
   ask({
-    title: `Run the matching messages of ${name} now`,
+    title: t`Run the matching messages of ${name} now`,
     text: `Waiting for a delay or a retry: ${messages(counts.matched)}. Pauses and rate limits still apply.`,
     action: "Run now",
     shown: () => command("queues run-now", name, ...filterFlags(filter)),
     async run(_, progress) {
       function take(response) {
         request.count -= Number(response.released);
-        return progress(`${count(released())} made ready …`) && request.count > 0;
+        return progress(t`${count(released())} made ready …`) && request.count > 0;
       }
       await withTotal(scan("RunMatching", request, take), released, "made ready");
-      return `${messages(released())} made ready.`;
+      return t`${messages(released())} made ready.`;
     },
     done,
   });

@@ -6,6 +6,7 @@ import { ask, clusterCommand } from "./dialog.js";
 import { age, button, count, h, messages, moment, put, setText, table } from "./dom.js";
 import { countFailures, describeState, drawMessage } from "./message_details.js";
 import { labelOf } from "./scan.js";
+import { inWords, speaksOfJobs } from "./words.js";
 
 export const BODY_BYTES = 20000;
 let rowsMade = 0;
@@ -65,6 +66,9 @@ const COLUMNS = {
   Age: "n",
   Failed: "n wide",
 };
+
+const JOB_TITLES = { Group: "Tenant", Message: "Call", Failed: "Failures" };
+const JOB_COLUMNS = Object.fromEntries(Object.entries(COLUMNS).map(([key, kind]) => [JOB_TITLES[key] ?? key, kind]));
 
 const stateOf = ({ state }) => labelOf(state);
 
@@ -128,15 +132,15 @@ function act({ title, kind, applies, text, fields, line, method, result }, { nam
     others = chosen.length - ids.length;
   if (!ids.length) return; // A request without ids would mean all messages.
   ask({
-    title: `${title}: ${messages(ids.length)} of ${[name, vhostOf({ vhost })].filter(Boolean).join(" in ")}`,
-    text: text + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),
-    action: title,
+    title: `${inWords(title)}: ${messages(ids.length)} of ${[name, vhostOf({ vhost })].filter(Boolean).join(" in ")}`,
+    text: inWords(text) + (others ? ` Left out, because this does not apply to their state: ${count(others)}.` : ""),
+    action: inWords(title),
     danger: kind === "danger",
     fields,
     shown: ({ delay }) =>
       clusterCommand(line, name, ...ids.map((id) => ["--id", id]), ["--delay", delay], ["--vhost", vhost]),
     async run({ delay }) {
-      const [field, verb, cause] = result,
+      const [field, verb, cause] = [result[0], ...result.slice(1).map(inWords)],
         changed = Number((await call(method, { name, ids, delay_ms: delay && delay * 1000 }, vhost))[field]),
         rest = ids.length - changed;
       return `${messages(changed)} ${verb}.${rest ? ` Not ${verb}: ${count(rest)} (${cause}).` : ""}`;
@@ -148,7 +152,7 @@ function act({ title, kind, applies, text, fields, line, method, result }, { nam
 /** Return the buttons for what the user may do to one message. */
 export const actionButtons = (queue, message, done) =>
   ACTIONS.filter(({ permission, applies }) => mayTry(permission, queue) && applies(message)).map((each) =>
-    button(each.title, () => act(each, queue, [message], done), each.kind),
+    button(inWords(each.title), () => act(each, queue, [message], done), each.kind),
   );
 
 /**
@@ -160,12 +164,12 @@ export function messageList(queue, onChange) {
     shown = [],
     boxes = new Map(); // By message.
   const rows = h("tbody"),
-    list = table(COLUMNS, rows, "table.messages"),
+    list = table(speaksOfJobs() ? JOB_COLUMNS : COLUMNS, rows, "table.messages"),
     all = h("input", { type: "checkbox", "aria-label": "Select all shown", hidden: true, onchange: selectAll }),
     number = h("b");
   const selected = () => shown.filter((message) => boxes.get(message)?.checked);
   const buttons = allowed.map((each) =>
-      button(each.ofSelected, () => act(each, queue, selected(), onChange), each.kind),
+      button(inWords(each.ofSelected), () => act(each, queue, selected(), onChange), each.kind),
     ),
     bar = h("div.selection", { hidden: true }, number, buttons);
   list.querySelector("thead td").append(all);

@@ -1,13 +1,16 @@
 // The section of a queue's page with its messages, which are peeked and not consumed, and its exact search.
-import { namedVhost } from "./address.js";
+import { go, namedVhost } from "./address.js";
 import { call, can } from "./api.js";
 import { button, count, h, setText } from "./dom.js";
 import { deleteMatching, redriveMatching, runMatching } from "./matching.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
 import { PLACES } from "./readers.js";
 import { parseFilter, pathOfSearch, pathOfWideSearch, scan } from "./scan.js";
+import { inWords, speaksOfJobs, t } from "./words.js";
 
 const PAGE = 50;
+const JOBS_PAGE = 20; // More sections follow below.
+const FAILED = /(?<!\S)(job-)?state:failed(?!\S)/;
 const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE since:2h reason:REASON header:NAME=VALUE";
 
 /**
@@ -15,17 +18,19 @@ const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE s
  * onChange: Is called after an action on messages, and when the user asks for a refresh.
  */
 export function messageTable(name, onChange) {
+  const harmless = speaksOfJobs() ? "" : "Peeking does not consume messages.",
+    pageSize = speaksOfJobs() ? JOBS_PAGE : PAGE;
   const list = messageList({ name, vhost: namedVhost() }, onChange),
     { shown } = list,
     looser = h("a", "Search all queues, in any case and word by word."),
     hint = h("p.hint", { hidden: true }, "This search is exact, because it selects what you delete. ", looser),
-    note = h("p", { "aria-live": "polite" }, "Peeking does not consume messages."),
+    note = h("p", { "aria-live": "polite" }, harmless),
     more = h("button", { type: "button", hidden: true, onclick: load }, "Show more");
   const box = h("input", {
     type: "search",
-    placeholder: "Search messages of this queue",
-    "aria-label": "Search messages",
-    title: SYNTAX,
+    placeholder: speaksOfJobs() ? "Any text, or tenant:NAME job:NAME error:TEXT" : "Search messages of this queue",
+    "aria-label": t`Search messages`,
+    title: inWords(SYNTAX),
     autocomplete: "off",
     spellcheck: "false",
     value: new URLSearchParams(location.search).get("q") ?? "",
@@ -52,7 +57,7 @@ export function messageTable(name, onChange) {
     const made = button(label, onclick, kind);
     return made;
   }
-  const redriveAll = actOnAll("Redrive matching", redriveMatching),
+  const redriveAll = actOnAll(t`Redrive matching`, redriveMatching),
     runAll = actOnAll("Run matching now", runMatching),
     deleteAll = actOnAll("Delete matching", deleteMatching, "danger");
 
@@ -63,7 +68,7 @@ export function messageTable(name, onChange) {
     runAll.hidden = deleteAll.hidden || !source.hasDelays;
   }
 
-  /** Say what kind of queue this is: {isStream, isNewestFirst, hasDeadLetters, hasDelays, origin}. The table then loads. */
+  /** Say what kind of queue this is: {isStream, isNewestFirst, hasDeadLetters, hasDelays, origin, failedIn}. It then loads. */
   function describeSource(given) {
     const isFirst = !source;
     source = given;
@@ -84,13 +89,13 @@ export function messageTable(name, onChange) {
     own.after = page.next;
     if (own === request) append(page.messages);
     const none = start ? "There is no message from there on." : "The queue is empty.";
-    return [page.next === "0", shown.length ? "Oldest first. Peeking does not consume messages." : none];
+    return [page.next === "0", shown.length ? `Oldest first. ${harmless}` : none];
   }
 
   /** The same for a search, which may take many calls. */
   async function find(own) {
     let scanned = 0;
-    own.page_size = PAGE;
+    own.page_size = pageSize;
     const isComplete = await scan("FindMessages", own, ({ messages, progress }) => {
       if (!isCurrent(own)) return false;
       append(messages);
@@ -99,10 +104,10 @@ export function messageTable(name, onChange) {
       own.page_size -= messages.length;
       return own.page_size > 0;
     });
-    const order = `${own.newest_first ? "Newest" : "Oldest"} first. Peeking does not consume messages.`;
+    const order = `${own.newest_first ? "Newest" : "Oldest"} first. ${harmless}`;
     if (!own.filter) return [isComplete, shown.length ? order : "The queue is empty."];
     if (!isComplete) return [false, `The ${own.newest_first ? "newest" : "first"} ${count(shown.length)} that match. There may be more.`];
-    return [true, shown.length ? `All that match: ${count(shown.length)}.` : "No message matches."];
+    return [true, shown.length ? `All that match: ${count(shown.length)}.` : t`No message matches.`];
   }
 
   async function load() {
@@ -118,14 +123,14 @@ export function messageTable(name, onChange) {
   }
 
   function begin() {
-    if (!mayPeek) return setText(note, "You have no permission to peek at this queue's messages.");
+    if (!mayPeek) return setText(note, t`You have no permission to peek at this queue's messages.`);
     if (!source) return showActions();
     list.clear();
     hint.hidden = true;
     searched = box.value;
     try {
       const filter = parseFilter(box.value);
-      request = { name, page_size: PAGE, start, body_bytes_max: BODY_BYTES, ...(filter && { filter }) };
+      request = { name, page_size: pageSize, start, body_bytes_max: BODY_BYTES, ...(filter && { filter }) };
       if (source.isNewestFirst) request.newest_first = true;
     } catch (error) {
       request = null;
@@ -138,6 +143,7 @@ export function messageTable(name, onChange) {
   }
 
   function search(text) {
+    if (source?.failedIn && FAILED.test(text)) return go(pathOfSearch(source.failedIn, text.replace(FAILED, "").trim()));
     box.value = text;
     history.replaceState(null, "", pathOfSearch(name, text));
     list.clear();
@@ -153,7 +159,7 @@ export function messageTable(name, onChange) {
   const again = button("Refresh", onChange);
   const section = h(
     "section.card.table",
-    h("header.head", h("div", h("h2", "Messages"), note), mayPeek && again),
+    h("header.head", h("div", h("h2", t`Messages`), note), mayPeek && again),
     mayPeek &&
       h(
         "form.tools",
@@ -180,5 +186,5 @@ export function messageTable(name, onChange) {
     }
     again.replaceWith(h("form.actions", { onsubmit }, place, h("button", { type: "submit" }, "Show")));
   }
-  return { section, begin, search, describeSource, offerSeeking, hasSearch: box.value !== "" };
+  return { section, begin, search, describeSource, offerSeeking, searched: () => box.value };
 }

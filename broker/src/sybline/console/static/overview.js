@@ -1,12 +1,16 @@
 // The overview: cluster health, queues that need attention, traffic and members.
 import { link, pathOf } from "./address.js";
-import { fetchData, fetchListing, vhostOf } from "./api.js";
+import { fetchData, fetchListing, noteJobs, vhostOf } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
 import { age, bytes, count, h, isUsed, put, setText } from "./dom.js";
+import { jobQueueTable } from "./job_counts.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
 import { troubledSchedules } from "./schedules.js";
 import { vhostSummary } from "./vhosts.js";
+import { inJobWords } from "./words.js";
+
+const JOB_QUEUES_SHOWN = 6;
 
 /** Describe a member's state in one line. */
 const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
@@ -39,8 +43,11 @@ export function overviewPage(main) {
     vhosts = vhostSummary(),
     schedules = troubledSchedules(),
     title = h("h2");
+  const moreJobs = h("a", { href: link("queues") }),
+    jobs = jobQueueTable(h("p.hint", moreJobs));
   main.append(
     banner,
+    ...jobs.elements,
     h("section.card.list", title, todo),
     schedules.section,
     h("div.charts", flow.figure, depth.figure),
@@ -56,7 +63,18 @@ export function overviewPage(main) {
     setText(more, meaning);
   }
 
-  function drawTraffic({ total, troubled, first, ready, ins, outs, vhosts: sums }) {
+  function drawJobs(found, isAsked) {
+    const others = found.total - JOB_QUEUES_SHOWN;
+    noteJobs(found.total > 0);
+    if (found.total) jobs.draw(found, found.busiest.slice(0, JOB_QUEUES_SHOWN), isAsked);
+    else jobs.elements.forEach((each) => (each.hidden = true));
+    setText(moreJobs, `and ${count(others)} more`);
+    moreJobs.parentNode.hidden = others <= 0;
+    if (found.total) setText(depth.figure.querySelector("h2"), "Waiting and failed in all queues");
+  }
+
+  function drawTraffic({ total, troubled, first, ready, ins, outs, vhosts: sums, job_queues: jobQueues }, isAsked) {
+    drawJobs(jobQueues, isAsked);
     vhosts.draw(sums);
     flow.draw([ins, outs]);
     depth.draw([ready]);
@@ -72,13 +90,16 @@ export function overviewPage(main) {
   function drawTrouble(q) {
     const spark = sparkline();
     spark.draw(q.trend);
-    const advice = h("span", q.troubles.map(({ text }) => text).join(" "));
-    const name = h("b", q.name, h("small.in", vhostOf(q)));
-    return h("li", h("a", { href: pathOf(q.name, q.vhost) }, name, h("span.warn", q.trouble), advice, spark.svg));
+    const word = q.jobs || q.failed_of ? inJobWords : String,
+      advice = h("span", q.troubles.map(({ text }) => word(text)).join(" "));
+    const name = h("b", q.failed_of ?? q.name, h("small.in", vhostOf(q)));
+    const kind = h("span.warn", word(q.trouble));
+    return h("li", h("a", { href: pathOf(q.name, q.vhost) }, name, kind, advice, spark.svg));
   }
 
   const stops = [
     schedules.stop,
+    jobs.stop,
     watch(
       () => fetchData("members"),
       (data) => {

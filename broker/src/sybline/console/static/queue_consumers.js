@@ -1,6 +1,7 @@
 // The table of a queue's consumers. Those with the oldest unacked messages are first.
 import { age, count, h, rate, setText, table } from "./dom.js";
 import { pathOfSearch, term } from "./scan.js";
+import { inWords, t, titled } from "./words.js";
 
 const COLUMNS = { User: "", Address: "", Member: "wide", Kind: "wider", Prefetch: "n", Unacked: "n", Oldest: "n wide" };
 const READER_TITLES = ["Out / s", "Reader"]; // They replace the last two, which members do not track for a stream.
@@ -36,13 +37,13 @@ function explain({ consumers, counts }) {
 export function consumerTable() {
   const rows = h("tbody"),
     note = h("p"),
-    list = table(COLUMNS, rows, "table.consumers");
+    list = table(titled(COLUMNS), rows, "table.consumers");
   list.hidden = true;
   let before;
   return {
-    section: h("section.card.table", h("header.head", h("div", h("h2", "Consumers"), note)), list),
+    section: h("section.card.table", h("header.head", h("div", h("h2", t`Consumers`), note)), list),
     draw(queue) {
-      setText(note, explain(queue));
+      setText(note, inWords(explain(queue)));
       if (queue.stream) [...list.rows[0].cells].slice(-2).forEach((head, at) => setText(head, READER_TITLES[at]));
       list.hidden = !queue.consumers.length;
       const drawn = queue.consumers.slice(0, ROWS_MAX).map((each) => drawRow(each, queue)),

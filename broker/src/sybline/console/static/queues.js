@@ -1,9 +1,10 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue, createStream } from "./actions.js";
 import { go, pathOf } from "./address.js";
-import { canAny, fetchData, fetchListing, showsAll, vhostOf } from "./api.js";
+import { canAny, fetchData, fetchListing, noteJobs, showsAll, vhostOf } from "./api.js";
 import { sparkline } from "./chart.js";
 import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
+import { jobQueueTable } from "./job_counts.js";
 import { watch } from "./live.js";
 
 const STEP = 50; // Rows to draw at first, and to add whenever the end of the table comes into view.
@@ -49,6 +50,7 @@ export function queuesPage(main) {
   let matching = []; // The queues that match the filter, sorted.
   let shown = []; // Those of them that are drawn.
   let most = STEP; // rows
+  let mostJobQueues = STEP;
 
   const totals = ["Ready and blocked", "In / s", "Out / s", "Need attention"].map((label) => ({
     label,
@@ -61,7 +63,10 @@ export function queuesPage(main) {
     "aria-label": "Filter queues",
     autocomplete: "off",
     spellcheck: "false",
-    oninput: arrange,
+    oninput() {
+      arrange();
+      drawJobQueues(true);
+    },
   });
   const chips = VIEWS.map(([label], i) =>
     h(
@@ -100,6 +105,23 @@ export function queuesPage(main) {
   );
   const body = h("tbody"),
     rest = h("p.none");
+  const celery = h("button.chip", { type: "button", hidden: true, "aria-pressed": "false", onclick: flipCelery });
+  const moreJobs = button("Show more", () => {
+    mostJobQueues += STEP;
+    drawJobQueues(true);
+  });
+  const jobs = jobQueueTable(moreJobs),
+    search = h("label.search", filter, h("kbd", "/")),
+    folded = h("details.broker", { hidden: true }, h("summary", "All queues, with their rates and messages"));
+  const parts = [
+    h(
+      "section.tiles",
+      { "aria-label": "All queues together" },
+      totals.map((t) => h("div.card.tile", h("span", t.label), t.value, t.more)),
+    ),
+    h("div.tools", search, h("div.chips", { role: "group", "aria-label": "Show" }, chips, celery)),
+    h("div.card.table", h("table", h("thead", h("tr", heads)), body), rest),
+  ];
   main.append(
     h(
       "header.head",
@@ -107,18 +129,38 @@ export function queuesPage(main) {
       canAny(["CreateQueue"]) &&
         h("div.actions", button("New queue", createQueue, "primary"), button("New stream", createStream)),
     ),
-    h(
-      "section.tiles",
-      { "aria-label": "All queues together" },
-      totals.map((t) => h("div.card.tile", h("span", t.label), t.value, t.more)),
-    ),
-    h(
-      "div.tools",
-      h("label.search", filter, h("kbd", "/")),
-      h("div.chips", { role: "group", "aria-label": "Show" }, chips),
-    ),
-    h("div.card.table", h("table", h("thead", h("tr", heads)), body), rest),
+    ...jobs.elements,
+    folded,
+    ...parts,
   );
+
+  function flipCelery() {
+    celery.ariaPressed = String(celery.ariaPressed !== "true");
+    arrange();
+  }
+
+  /** Once there are job queues, they come first. The table of all queues stays open only if it has others. */
+  function drawJobQueues(isAsked) {
+    const all = [...queues.values()],
+      found = all.filter((q) => q.jobs);
+    if (found.length || !missing) noteJobs(found.length > 0);
+    if (folded.hidden && !found.length) return;
+    if (folded.hidden) {
+      const isTyping = document.activeElement === filter;
+      jobs.elements[0].after(h("div.tools", search));
+      folded.append(...parts);
+      folded.hidden = false;
+      folded.open = view > 0 || missing > 0 || all.some((q) => !(q.jobs || q.failed_of || q.is_celerys));
+      if (isTyping) filter.focus();
+    }
+    const sum = (state) => [state, found.reduce((total, q) => total + q.jobs[state], 0)],
+      sums = Object.fromEntries(["waiting", "scheduled", "running", "retrying", "failed"].map(sum));
+    const named = found.filter((q) => q.name.toLowerCase().includes(filter.value.toLowerCase()));
+    named.sort((a, b) => b.jobs.waiting - a.jobs.waiting || b.jobs.failed - a.jobs.failed);
+    moreJobs.hidden = named.length <= mostJobQueues;
+    const lacksFailed = found.some((q) => q.jobs.failed === null);
+    jobs.draw({ jobs: sums, lacks_failed: lacksFailed }, named.slice(0, mostJobQueues), isAsked);
+  }
 
   /** The row of a queue, made when it is first shown. */
   function viewOf(q) {
@@ -159,9 +201,11 @@ export function queuesPage(main) {
   function take({ queues: listed, total }, isAsked) {
     // Rows stay where they are while a pointer or the keyboard is among them, so that no click opens the wrong queue.
     const isHeld = !isAsked && missing === 0 && isUsed(body);
-    queues = new Map(listed.map((given) => [keyOf(given), Object.assign(queues.get(keyOf(given)) ?? {}, given)]));
+    const update = (given) => Object.assign(queues.get(keyOf(given)) ?? {}, { jobs: undefined }, given);
+    queues = new Map(listed.map((given) => [keyOf(given), update(given)]));
     missing = total - queues.size;
     if (!missing) drawTotals([...queues.values()]);
+    drawJobQueues(isAsked);
     if (isHeld) shown.forEach(draw);
     else arrange();
   }
@@ -196,6 +240,10 @@ export function queuesPage(main) {
   function arrange() {
     const words = filter.value.toLowerCase();
     matching = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
+    const own = matching.filter((q) => q.is_celerys).length;
+    celery.hidden = !own || words !== "" || view > 0;
+    setText(celery, `Celery's own ${count(own)}`);
+    if (!celery.hidden && celery.ariaPressed !== "true") matching = matching.filter((q) => !q.is_celerys);
     const compare = TEXT_COLUMNS.includes(sort) ? (a, b) => a.localeCompare(b) : (a, b) => a - b;
     if (sort !== "name") matching.sort((a, b) => compare(a[sort], b[sort]) * (down ? -1 : 1));
     else if (down) matching.reverse();
@@ -230,11 +278,12 @@ export function queuesPage(main) {
     if (isTyping && event.key === "Escape") {
       filter.value = "";
       arrange();
+      drawJobQueues(true);
       filter.blur();
     }
     const by = { ArrowDown: 1, ArrowUp: -1, ...(!isTyping && { j: 1, k: -1 }) }[event.key];
     if (!by) return;
-    const links = [...body.querySelectorAll("a")],
+    const links = [...main.querySelectorAll("td.name a")].filter((each) => each.checkVisibility()),
       here = links.indexOf(document.activeElement);
     event.preventDefault();
     links[Math.min(Math.max(here + by, 0), links.length - 1)]?.focus();
@@ -263,6 +312,7 @@ export function queuesPage(main) {
   );
   return () => {
     stop();
+    jobs.stop();
     scrolled.disconnect();
     document.removeEventListener("keydown", keys);
   };

@@ -4,8 +4,10 @@ import { call } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { count, messages } from "./dom.js";
 import { filterFlags, scan, withTotal } from "./scan.js";
+import { speaksOfJobs, t } from "./words.js";
 
 const STEP = 1000;
+const JOB_FILTER = ["job", "job_id", "group", "error", "since_ms", "until_ms"]; // That of `sybline jobs`.
 
 export const REASONS = {
   delivery_limit: "reached max attempts",
@@ -61,10 +63,21 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, desc
   let moved = 0; // Also by an attempt that has failed, so that the next one moves only the rest.
   const [where, hint] = describeTarget(origin);
   const filterOf = (reason) => filter ?? (reason ? { reason } : null);
-  const what = filter ? `Matching in ${queue}: ${messages(total)}` : `${queue} has ${messages(total)} to redrive`;
+  const isForJobs = speaksOfJobs() && Boolean(origin),
+    place = isForJobs ? origin : queue;
+  const what = filter ? `Matching in ${place}: ${messages(total)}` : t`${place} has ${messages(total)} to redrive`;
+
+  function describeCommand({ count: wanted, target, reason }) {
+    const given = filterOf(reason) ?? {},
+      most = Number(wanted) === total ? "" : wanted,
+      flags = [...filterFlags(given), ["--vhost", vhost]];
+    if (isForJobs && !most && !target && Object.keys(given).every((key) => JOB_FILTER.includes(key)))
+      return clusterCommand("jobs retry", origin, ["--all", !filter], ...flags);
+    return clusterCommand("queues redrive", queue, ["--count", most], ["--to", target], ...flags);
+  }
   ask({
-    title: `Redrive dead letters ${where}`,
-    text: `${what}. They are appended to the target queue as new messages.`,
+    title: isForJobs ? `Retry failed jobs of ${origin}` : t`Redrive dead letters ${where}`,
+    text: t`${what}. They are appended to the target queue as new messages.`,
     fields: [
       {
         name: "count",
@@ -84,20 +97,12 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, desc
         hint,
       },
     ],
-    action: "Redrive",
-    shown: ({ count: wanted, target, reason }) =>
-      clusterCommand(
-        "queues redrive",
-        queue,
-        ["--count", Number(wanted) === total ? "" : wanted],
-        ["--to", target],
-        ...filterFlags(filterOf(reason) ?? {}),
-        ["--vhost", vhost],
-      ),
+    action: t`Redrive`,
+    shown: describeCommand,
     async run({ count: wanted, target, reason }, say) {
       function add(more) {
         moved += more;
-        return say(`${count(moved)} of ${count(Number(wanted))} moved …`);
+        return say(t`${count(moved)} of ${count(Number(wanted))} moved …`);
       }
       const request = { name: queue, count: Number(wanted) - moved, target };
       const steps = filterOf(reason)
@@ -105,7 +110,7 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, desc
         : moveOldest(request, add, vhost);
       const others = await withTotal(steps, () => moved, "moved");
       const rest = describeRest && !others ? await withTotal(describeRest(say), () => moved, "moved") : "";
-      return `${messages(moved)} moved${others}.${rest}`;
+      return t`${messages(moved)} moved${others}.${rest}`;
     },
     done,
   });

@@ -2,6 +2,7 @@
 import { link } from "./address.js";
 import { call } from "./api.js";
 import { messages } from "./dom.js";
+import { inWords } from "./words.js";
 
 const RETRIES_MAX = 20; // For a member that runs its maximum of scans.
 const RETRY_MS = 500;
@@ -14,6 +15,7 @@ const FIELDS = {
   cause: "cause",
   reason: "reason",
   session: "session",
+  "job-state": "job_state",
 };
 const TIMES = ["since", "until"];
 const UNITS_MS = { s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
@@ -127,7 +129,7 @@ export function toFilter(terms) {
     else if (at > 0 && at < value.length - 1) set((filter.headers ??= {}), value.slice(0, at), value.slice(at + 1));
     else throw new Error("Write a header as header:NAME=VALUE.");
   }
-  if (filter.job_state && filter.states) throw new Error("state:retrying cannot be combined with another state.");
+  if (filter.job_state && filter.states) throw new Error(`state:${filter.job_state} cannot be combined with another state.`);
   return filter;
 }
 
@@ -142,7 +144,7 @@ export function parseFilter(search) {
 /** Return a filter as arguments of `command`. */
 export const filterFlags = ({ headers = {}, states = [], since_ms: since, until_ms: until, ...texts }) => [
   ...Object.entries({ since, until }).map(([key, ms]) => [`--${key}`, ms && new Date(ms).toISOString()]),
-  ...Object.entries(texts).map(([key, value]) => [`--${key.replace("_", "-")}`, value]),
+  ...Object.entries(texts).map(([key, value]) => [`--${inWords(key).replace("_", "-")}`, value]),
   ...Object.entries(headers).map(([name, value]) => ["--header", `${name}=${value}`]),
   ...states.map((state) => ["--state", labelOf(state)]),
 ];

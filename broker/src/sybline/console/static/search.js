@@ -19,6 +19,7 @@ import {
   toFilter,
   withoutTimes,
 } from "./scan.js";
+import { speakOfJobs, t } from "./words.js";
 
 const FIRST_PAGE = 10;
 const PAGE = 50;
@@ -51,7 +52,7 @@ function planSearch(search) {
     isFailed = states.includes("failed"),
     isWaiting = states.includes("waiting");
   const outcomes = states.filter((state) => ["failed", "done"].includes(state)),
-    isOfMessages = own.some(([key]) => ["state", "header", "reason", "session"].includes(key));
+    isOfMessages = own.some(([key]) => ["state", "job-state", "header", "reason", "session"].includes(key));
   if (outcomes.length && states.length > 1) throw new Error(`state:${outcomes[0]} cannot be combined with another state.`);
   const isNamed = (queue) => !names.length || names.some((name) => isSame(name, queue.name));
   return {
@@ -67,6 +68,7 @@ function planSearch(search) {
       isNamed(queue) &&
       sizeOf(queue) > 0 &&
       !states.includes("done") &&
+      valuesOf("job-state").every((state) => queue.jobs || (state === "failed" && queue.failed_of)) &&
       (isFailed ? queue.origin !== null || queue.dead_letters > 0 : !isWaiting || queue.origin === null),
     keeps: (queue, message) => (isFailed ? hasFailed(queue, message) : !isWaiting || !hasFailed(queue, message)),
     dropsMatches: (queue) => (isFailed || isWaiting) && queue.origin === null && queue.dead_letters > 0,
@@ -99,7 +101,7 @@ function toExactSearch({ terms, words, doubtfulKey, dropsMatches }, queue, found
 /** Return the search of one queue. Each `step()` makes one call while it `wantsMore()`. It calls `resume` for more. */
 function queueSearch(queue, plan, resume) {
   const { name, vhost } = queue,
-    title = h("a", name),
+    title = h("a", queue.failed_of ? `Failed jobs of ${queue.failed_of}` : name),
     note = h("p"),
     more = button("Show more", () => {
       wanted += PAGE;
@@ -203,7 +205,7 @@ export function searchPage(main) {
       denied = queues.length - countQueues(searches.filter((each) => !each.isDenied));
     const outcome = matching
       ? `Found in ${count(matching)} of ${queuesText(searched)}.`
-      : `No message matches${open ? " so far" : ` in ${queuesText(searched)}`}.`;
+      : t`No message matches${open ? " so far" : ` in ${queuesText(searched)}`}.`;
     const rest = open ? [`${isRunning ? "Still searching" : "Not searched to the end"}: ${queuesText(open)}.`] : [];
     setText(note, [outcome, ...rest, ...(matching || open ? [] : explainNothing(plan, queues))].join(" "));
     put(
@@ -240,6 +242,7 @@ export function searchPage(main) {
     plan = planSearch(text);
     note.before(timeForm(text, plan.filter));
     queues = (await listFilledQueues()).filter((queue) => plan.covers(queue) || plan.coversHistory(queue));
+    if (results.isConnected) speakOfJobs(queues.length > 0 && queues.every((queue) => queue.jobs || queue.failed_of));
     const allowed = queues.filter((queue) => mayTry("PeekQueue", queue));
     searches = [
       ...allowed.filter(plan.covers).map((queue) => start(queueSearch, queue)),

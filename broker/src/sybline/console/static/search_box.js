@@ -11,7 +11,7 @@ const SAMPLED_QUEUES = 6; // The largest give names, each in one call.
 const SAMPLED_VALUES = 1000; // Of each field and queue.
 const KEY_HINTS = {
   job: "name of a task",
-  group: "tenant",
+  tenant: "name of a tenant or group",
   id: "id of a job",
   state: "waiting, running, retrying, failed, done",
   since: "2h, or 2030-01-31T08:00",
@@ -53,7 +53,7 @@ function suggest(key, begun, values) {
   const matches = (each) =>
     [...(values.get(each) ?? [])]
       .filter((value) => value.toLowerCase().includes(part))
-      .map((value) => [term(each, value)]);
+      .map((value) => [term(each === "group" && key !== "group" ? "tenant" : each, value)]);
   if (key) return matches(keyOf(key));
   const keys = Object.entries(KEY_HINTS).filter(([each]) => each.startsWith(part));
   return [...keys.map(([each, hint]) => [`${each}:`, hint]), ...(part ? [...values.keys()].flatMap(matches) : [])];

@@ -1,0 +1,75 @@
+"""What the pages show of job queues. The words and the rules are those of `sybline jobs`."""
+
+from collections.abc import Awaitable, Sequence
+from typing import Any, Final, TypeVar
+
+import grpc
+
+from sybline.client import job_queues
+from sybline.console.gateway import UserSession
+from sybline.console.history import ShownQueue
+from sybline.v1 import queues_pb2 as pb
+
+_T = TypeVar("_T")
+_BUSIEST_MAX: Final = 20
+_HIDDEN: Final = (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED)
+
+
+def add_job_fields(rows: Sequence[ShownQueue], queues: Sequence[pb.Queue]) -> None:
+    """Add `jobs` to the rows of job queues, `failed_of` to those of their failed jobs, and `is_celerys` to Celery's."""
+    by_name = {queue.name: (queue, row) for queue, row in zip(queues, rows, strict=True)}
+    for queue, row in by_name.values():
+        if job_queues.is_celerys_own(queue.name):
+            row["is_celerys"] = True
+        elif job_queues.is_job_queue(queue):
+            failed_in, failed_row = by_name.get(job_queues.name_failed_queue(queue), (None, {}))
+            failed_row["failed_of"] = queue.name
+            row |= _describe(queue, failed_in, job_queues.explain_waits(queue))
+
+
+def _describe(queue: pb.Queue, failed_in: pb.Queue | None, waits: Sequence[job_queues.Wait]) -> ShownQueue:
+    return {
+        "jobs": job_queues.count_jobs(queue, failed_in),
+        "failed_in": job_queues.name_failed_queue(queue),
+        "waits": [each._asdict() for each in waits],
+    }
+
+
+def summarise_jobs(rows: Sequence[ShownQueue]) -> dict[str, Any]:
+    """Return the number of job queues, the sums of their counts, and the busiest ones."""
+    found = [row for row in rows if "jobs" in row]
+    found.sort(key=lambda row: [-row["jobs"]["waiting"] - row["jobs"]["running"], -(row["jobs"]["failed"] or 0)])
+    sums = {state: sum(row["jobs"][state] or 0 for row in found) for state in job_queues.JOB_STATES}
+    lacks_failed = any(row["jobs"]["failed"] is None for row in found)
+    return {"total": len(found), "jobs": sums, "lacks_failed": lacks_failed, "busiest": found[:_BUSIEST_MAX]}
+
+
+async def fetch_job_queue(session: UserSession, name: str) -> ShownQueue:
+    """Return the fields of `add_job_fields` for any queue, with its tenants named in `waits`. It needs no scan."""
+    queue = await _get_queue(session, name, with_consumers=True)
+    failed_name = job_queues.name_failed_queue(queue)
+    failed_in = await _unless_hidden(_get_queue(session, failed_name), None) if failed_name else None
+    tenants = await _unless_hidden(job_queues.list_tenants(session.call, queue), [])
+    waits = job_queues.explain_waits(queue, job_queues.count_workers(queue), tenants)
+    described = _describe(queue, failed_in, waits)
+    return {"name": name, "vhost": session.vhost, "is_job_queue": job_queues.is_job_queue(queue), **described}
+
+
+async def fetch_retries(session: UserSession, name: str) -> dict[str, Any]:
+    """Return how a short scan corrects the counts of a queue."""
+    return (await job_queues.count_retries(session.call, await _get_queue(session, name)))._asdict()
+
+
+async def _get_queue(session: UserSession, name: str, *, with_consumers: bool = False) -> pb.Queue:
+    request = pb.GetQueueRequest(name=name, with_consumers=with_consumers)
+    queue: pb.Queue = (await session.call("Queues.GetQueue", request)).queue
+    return queue
+
+
+async def _unless_hidden(call: Awaitable[_T], otherwise: _T) -> _T:
+    try:
+        return await call
+    except grpc.aio.AioRpcError as error:
+        if error.code() not in _HIDDEN:
+            raise
+        return otherwise
