@@ -62,6 +62,8 @@ login.md:
   rules: reference/login.md#validation-of-tokens
 moving-messages.md:
   when-a-queue-moves: reference/move.md#when-a-queue-moves
+on-call.md:
+  a-queue-has-no-consumer: on-call.md#a-queue-has-no-worker
 operations/backup.md:
   write-once-buckets: reference/backups.md#write-once-buckets
   layout-of-the-store: reference/backups.md#layout-of-the-store

@@ -99,7 +99,7 @@ async def find_the_failed_task(reader: Reader) -> None:
 async def limit_and_pause(reader: Reader) -> None:
     """A burst of two is free, so the other tasks need their time at the limit's rate."""
     [limit_tenant], [limit_all] = reader.take_commands("take turns"), reader.take_commands("One rate limit")
-    pause, resume = reader.take_commands("Pause")
+    pause, resume, summary = reader.take_commands("Pause")
     await reader.type(limit_tenant)
     assert await reader.time_tasks("acme", 5) > 2.9
     await reader.type(limit_all)
@@ -107,6 +107,7 @@ async def limit_and_pause(reader: Reader) -> None:
     await reader.type("python -c \"from tasks import sync; sync.delay('acme', 'paused')\"")
     assert await reader.time_tasks("globex", 8) > 2.9
     assert reader.find_logged("synced acme paused") == []
+    assert "Tenant acme has 1 job, and is paused." in await reader.type(summary)
     await reader.type(resume)
     await wait_for(lambda: reader.find_logged("synced acme paused"), what="the tenant's task has run")
 

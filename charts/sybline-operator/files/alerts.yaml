@@ -211,7 +211,7 @@ groups:
           )
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed, and are dead letters now"
+          summary: "Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed: see sybline jobs list --state failed"
           runbook_url: docs/on-call.md#jobs-are-failing
       # A framework may retry for days before a job is a dead letter. `for` exceeds the range, so one burst is not enough.
       - alert: SyblineJobsKeepRetrying
@@ -223,7 +223,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry"
+          summary: "Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry: see sybline jobs list --state retrying"
           runbook_url: docs/on-call.md#jobs-keep-retrying
       # The last two parts stand for consumers that poll. Ten minutes leave an autoscaler time to start a node.
       - alert: SyblineQueueWithoutConsumer
@@ -235,14 +235,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no consumer"
-          runbook_url: docs/on-call.md#a-queue-has-no-consumer
+          summary: "Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no worker: see sybline jobs"
+          runbook_url: docs/on-call.md#a-queue-has-no-worker
       - alert: SyblineJobsWaitTooLong
         expr: min by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_due_age_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes"
+          summary: "Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes: sybline jobs says why"
           runbook_url: docs/on-call.md#jobs-wait-too-long
       - alert: SyblineSchedulePaused
         expr: max by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_paused) > 0
@@ -257,13 +257,13 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Messages of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
+          summary: "A job of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been running for minutes, and its worker may hang: see sybline jobs list --state running"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
       - alert: SyblineConsumerNearTimeout
         expr: sum by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_consumers_near_timeout) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A consumer of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is about to lose a message to its consumer timeout"
+          summary: "A worker of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is about to lose a running job to its consumer timeout"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
       - alert: SyblineQueuePaused
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_held{by="paused"}) > 0
@@ -276,7 +276,7 @@ groups:
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_group_pause_seconds) > 3600
         labels: {severity: warning}
         annotations:
-          summary: "A group of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
+          summary: "A tenant of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
           runbook_url: docs/on-call.md#a-pause-was-forgotten
       # Together, these two watch every deletion that no consumer and no administrator asked for.
       - alert: SyblineMessagesDeleted

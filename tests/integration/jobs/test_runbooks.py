@@ -28,7 +28,7 @@ async def run_section(app, address, heading, block=0, job_id=""):
     for program, *words in map(shlex.split, lines.replace("JOB_ID", job_id).splitlines()):
         if program == "celery":
             return await app.run(f"app.start({[*words[2:], '--timeout', '3']})")
-        command = [SYBLINE, *words, *(["--yes"] if words[1] in ("redrive", "purge") else [])]
+        command = [SYBLINE, *words, *(["--yes"] if "purge" in words else [])]
         options = {"env": environment, "text": True, "timeout": HANG_S}
         output += await asyncio.to_thread(subprocess.check_output, command, **options)
     print(output)
@@ -47,11 +47,11 @@ async def test_runbooks_lead_to_the_job_and_get_work_going_again(tmp_path):
             "sync.delay()\n"
             "hang.apply_async(task_id='hung'); send_invoice.delay('waiting')"
         )
-        assert "no consumer" in await follow("A queue has no consumer")
+        assert "No worker takes jobs" in await follow("A queue has no worker")
         app.start_worker(*WORKER.split())
         await app.wait(lambda: app.notes("hang") and has_runs(2), "one task has failed, one retries, and one hangs")
-        assert "KeyError at programs/incident_app.py:" in await follow("Jobs are failing", job_id="failed")
-        assert "ConnectionError at programs/incident_app.py:" in await follow("Jobs keep retrying")
+        assert re.search("KeyError.* at programs/incident_app.py:", await follow("Jobs are failing", job_id="failed"))
+        assert re.search("ConnectionError.* at programs/incident_app.py:", await follow("Jobs keep retrying"))
         assert "send_invoice" in await follow("Jobs wait too long")
         assert "one@host" in await follow("A job hangs", job_id="hung")
         (tmp_path / "repaired").touch()

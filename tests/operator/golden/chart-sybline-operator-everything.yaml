@@ -494,8 +494,8 @@ spec:
     - alert: SyblineJobsFailing
       annotations:
         runbook_url: https://git.example/sybline/docs/on-call.md#jobs-are-failing
-        summary: Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
-          $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed, and are dead letters now
+        summary: 'Jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
+          $labels.namespace }}/{{ $labels.sybline_io_cluster }} have failed: see sybline jobs list --state failed'
       expr: "max by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_messages_dead_lettered_total{reason=~\"\
         discarded|delivery_limit\"}[15m])) > 0 or (\n  max by (namespace, sybline_io_cluster, vhost, queue) (sybline_messages_dead_lettered_total{reason=~\"\
         discarded|delivery_limit\"}) > 0\n  unless max by (namespace, sybline_io_cluster, vhost, queue) (last_over_time(sybline_messages_dead_lettered_total{reason=~\"\
@@ -506,8 +506,9 @@ spec:
     - alert: SyblineJobsKeepRetrying
       annotations:
         runbook_url: https://git.example/sybline/docs/on-call.md#jobs-keep-retrying
-        summary: Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the
-          virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry
+        summary: 'Almost every run of {{ $labels.job_name }} in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the
+          virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} ends in a retry: see sybline
+          jobs list --state retrying'
       expr: "(\n  sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_retries_published_total[15m]))\n\
         \  + sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total{outcome=\"requeued\"\
         }[15m]))\n) > 0.9 * sum by (namespace, sybline_io_cluster, vhost, queue, job_name) (increase(sybline_job_runs_total[15m]))"
@@ -516,9 +517,9 @@ spec:
         severity: warning
     - alert: SyblineQueueWithoutConsumer
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-has-no-consumer
-        summary: Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
-          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no consumer
+        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-has-no-worker
+        summary: 'Jobs wait in the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }}
+          in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}, and it has no worker: see sybline jobs'
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_due_messages) > 0 unless sum by (namespace,
         sybline_io_cluster, vhost, queue) (sybline_queue_push_consumers) > 0 unless max by (namespace, sybline_io_cluster,
         vhost, queue) (sybline_queue_messages{state="leased"}) > 0 unless max by (namespace, sybline_io_cluster, vhost, queue)
@@ -529,8 +530,8 @@ spec:
     - alert: SyblineJobsWaitTooLong
       annotations:
         runbook_url: https://git.example/sybline/docs/on-call.md#jobs-wait-too-long
-        summary: Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
-          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes
+        summary: 'Due jobs of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} wait for more than 15 minutes: sybline jobs says why'
       expr: min by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_due_age_seconds) > 900
       for: 5m
       labels:
@@ -547,8 +548,9 @@ spec:
     - alert: SyblineMessageUnacked
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
-        summary: 'Messages of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
-          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck'
+        summary: 'A job of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
+          $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been running for minutes, and its worker may hang: see
+          sybline jobs list --state running'
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
       for: 3m
       labels:
@@ -556,8 +558,8 @@ spec:
     - alert: SyblineConsumerNearTimeout
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
-        summary: A consumer of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }}
-          in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is about to lose a message to its consumer timeout
+        summary: A worker of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is about to lose a running job to its consumer timeout
       expr: sum by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_consumers_near_timeout) > 0
       labels:
         severity: warning
@@ -573,7 +575,7 @@ spec:
     - alert: SyblineGroupPaused
       annotations:
         runbook_url: https://git.example/sybline/docs/on-call.md#a-pause-was-forgotten
-        summary: A group of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+        summary: A tenant of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
           {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_group_pause_seconds) > 3600
       labels:
