@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sybline.cli.arguments import UsageError
-from sybline.cli.commands.job_selection import Selection, hint_at_name, read_job_filter
+from sybline.cli.commands.job_selection import JobSelection, hint_at_name, read_job_filter
 from sybline.cli.commands.scans import Counted, report_progress
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
@@ -22,7 +22,7 @@ _NOT_FAILED: Final = ("scheduled", "retrying", "waiting")  # In the order in whi
 
 
 @dataclass(frozen=True)
-class Change:
+class ChangeCommand:
     """One of the commands."""
 
     done: str
@@ -41,7 +41,7 @@ class Change:
         arguments.yes |= self is RETRY and not (sys.stdin and sys.stdin.isatty())
         arguments.state = "failed" if self is RETRY else arguments.state
 
-    def _list_scans(self, selection: Selection, arguments: Namespace) -> Iterator[tuple[str, str, pb.MessageFilter]]:
+    def _list_scans(self, selection: JobSelection, arguments: Namespace) -> Iterator[tuple[str, str, pb.MessageFilter]]:
         states = {RETRY: DUE, RUN_NOW: NOT_DUE}.get(self, ())
         for queue, place in selection.list_scans(arguments.state):
             if arguments.state:
@@ -56,7 +56,7 @@ class Change:
 
     async def preview(self, client: MemberClient, arguments: Namespace) -> str | None:
         """Count the matches. The change then covers only the jobs that were there for this count."""
-        selection, totals = await Selection.load(client, arguments), Counter[str]()
+        selection, totals = await JobSelection.load(client, arguments), Counter[str]()
         arguments.counted = {}
         for queue, place, wanted in self._list_scans(selection, arguments):
             with selection.noting(place):
@@ -70,7 +70,7 @@ class Change:
 
     async def run(self, client: MemberClient, arguments: Namespace) -> CommandResult:
         """Make the change, queue by queue."""
-        selection = await Selection.load(client, arguments, covers_failed=arguments.state == "failed")
+        selection = await JobSelection.load(client, arguments, covers_failed=arguments.state == "failed")
         totals, kept = Counter[str](), 0
 
         def describe() -> str:
@@ -89,7 +89,7 @@ class Change:
         data = {"changed": totals.total(), "kept": kept, "queues": dict(+totals)}
         return selection.report(data, [text], is_change=True)
 
-    async def _change(self, selection: Selection, place: str, wanted: pb.MessageFilter) -> tuple[int, int]:
+    async def _change(self, selection: JobSelection, place: str, wanted: pb.MessageFilter) -> tuple[int, int]:
         """Return how many jobs were changed, and how many matches were kept."""
         jobs, counted = selection.jobs, selection.jobs.arguments.counted
         most, cursor = (None, "") if counted is None else counted.get((place, wanted.job_state), (0, ""))
@@ -106,9 +106,9 @@ class Change:
         return changed, kept
 
 
-RETRY: Final = Change("retried", "failed", "their queue is full or missing")
-RUN_NOW: Final = Change("made due", "scheduled or retrying")
-CANCEL: Final = Change(
+RETRY: Final = ChangeCommand("retried", "failed", "their queue is full or missing")
+RUN_NOW: Final = ChangeCommand("made due", "scheduled or retrying")
+CANCEL: Final = ChangeCommand(
     "cancelled", "waiting, scheduled or retrying", "`sybline jobs show` says how to stop a running one"
 )
 

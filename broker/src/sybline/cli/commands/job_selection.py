@@ -65,7 +65,7 @@ async def map_concurrently(work: Callable[[pb.Queue], Awaitable[_T]], queues: Se
     return results
 
 
-class Selection:
+class JobSelection:
     """The queues of one command. `notes` says what its answer lacks."""
 
     def __init__(self, client: MemberClient, arguments: argparse.Namespace) -> None:
@@ -77,7 +77,7 @@ class Selection:
     @classmethod
     async def load(
         cls, client: MemberClient, arguments: argparse.Namespace, *, covers_failed: bool = False
-    ) -> "Selection":
+    ) -> "JobSelection":
         """Select the named queue, or else every queue with jobs that the user may see."""
         selection = cls(client, arguments)
         await (selection._load_named(selection._named, covers_failed) if selection._named else selection._load_all())

@@ -5,7 +5,7 @@ from argparse import Namespace
 from shlex import quote
 from typing import Any, Final
 
-from sybline.cli.commands.job_selection import Selection, map_concurrently
+from sybline.cli.commands.job_selection import JobSelection, map_concurrently
 from sybline.cli.commands.queue_messages import format_queue_arguments
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
@@ -21,7 +21,7 @@ _NONE: Final = "no queue has jobs; a queue appears with its first Celery or dram
 
 async def summarise(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show a table of the job queues, and below it each reason for a wait with its remedy."""
-    selection, now_s = await Selection.load(client, arguments), asyncio.get_running_loop().time
+    selection, now_s = await JobSelection.load(client, arguments), asyncio.get_running_loop().time
     ends_s, one_scan = now_s() + _SCANNING_S, asyncio.Lock()
 
     async def describe(queue: pb.Queue) -> dict[str, Any]:

@@ -9,9 +9,9 @@ from typing import Final
 from sybline.cli.arguments import integer_parser, require_utf8
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands import job_figures, job_history, job_page
-from sybline.cli.commands.job_changes import CANCEL, RETRY, RUN_NOW, Change
+from sybline.cli.commands.job_changes import CANCEL, RETRY, RUN_NOW, ChangeCommand
 from sybline.cli.commands.job_selection import (
-    Selection,
+    JobSelection,
     add_job_filter,
     hint_at_name,
     parse_queue_name,
@@ -66,7 +66,7 @@ _COUNT: Final = argument(
     "list", "list the jobs that wait, run or have failed", _QUEUE, _COUNT, partial(add_job_filter, states=JOB_STATES)
 )
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
-    selection = await Selection.load(client, arguments, covers_failed=arguments.state in (None, "failed"))
+    selection = await JobSelection.load(client, arguments, covers_failed=arguments.state in (None, "failed"))
     found: list[tuple[str, pb.StoredMessage]] = []
     wanted = read_job_filter(arguments, job_state=arguments.state)
     for queue, place in selection.list_scans(arguments.state):
@@ -108,7 +108,7 @@ def _describe_job(queue: str, job: pb.StoredMessage, *, now_ms: int) -> dict[str
     may_watch=True,
 )
 async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
-    selection, ended = await Selection.load(client, arguments), list[tuple[FoundJob, str]]()
+    selection, ended = await JobSelection.load(client, arguments), list[tuple[FoundJob, str]]()
     # The smallest queues come first, so that a backlog delays only its own jobs.
     for queue in sorted(selection.queues, key=lambda each: count_messages(each.counts)):
         places = None if routes_failures_elsewhere(queue) else selection.list_places(queue)
@@ -123,7 +123,7 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     return job_page.describe_job(job._replace(notes=selection.notes), arguments.job_id, queue=name)
 
 
-def _declare(name: str, text: str, change: Change, states: Sequence[str], question: str) -> None:
+def _declare(name: str, text: str, change: ChangeCommand, states: Sequence[str], question: str) -> None:
     JOBS.command(
         name,
         text,
@@ -158,7 +158,7 @@ JOBS.command(
     "history", "show finished runs, newest first", _QUEUE, _COUNT, partial(add_job_filter, states=tuple(_OUTCOMES))
 )
 async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
-    selection, runs = await Selection.load(client, arguments), list[tuple[str, pb.JobRun]]()
+    selection, runs = await JobSelection.load(client, arguments), list[tuple[str, pb.JobRun]]()
     wanted, outcomes = read_job_filter(arguments), [_OUTCOMES[arguments.state]] if arguments.state else []
     begins_ms = 0
     for queue in selection.queues:
