@@ -9,10 +9,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from tests.job_faults.plan import ENDING_LEASES
+
 SENDER_S, WORKER_S = 15.0, 30.0  # What a silent member may cost, as the manual states it.
 HURRIED, DEADLINE_S = "hurried", 4.0  # The web process whose sends have a deadline.
 IN_FLIGHT_S = 2.0  # What happens this soon after a fault's start may not have met it.
 COUNTDOWN_S = 3.0
+PREFETCHED_S = 4.0  # A job that was delivered during a fault may start this long after it.
 _LOG_TIME_S = 0.1  # The broker's clock may differ from ours by this much.
 _INPUTS = {"joined": 4, "chained": 1}  # The number of results that the last task of a view takes.
 _SEND_ERRORS = ("OperationalError", "ConnectionClosed", "ConnectionFailed")
@@ -98,7 +101,8 @@ def check(history: History, periods: Sequence[Period], dead_letters: set[str], s
         texts = [*_check_calls(period, calls, slack_s), *_check_workers(history, period, slack_s)]
         found += [f"{period.fault if period else 'no fault'}: {text}" for text in texts]
     for name in dict.fromkeys(each.name for each in history.find("start")):
-        found += [f"{name} {text}" for text in _check_runs(history, name)]
+        texts = [*_check_runs(history, name), *_check_repeats(history, name, periods, name in dead_letters)]
+        found += [f"{name} {text}" for text in texts]
     for name in history.confirmed():
         found += [f"{name} {text}" for text in _check_outcome(history, name, name in dead_letters)]
     return found
@@ -127,12 +131,37 @@ def _check_workers(history: History, period: Period | None, slack_s: float) -> I
                 yield f"{who} stood still for {after_s:.1f} s"
 
 
+def _count_sends(history: History, name: str) -> int:
+    """Return how often a task was sent. A chain's link is sent by each run of the link before it."""
+    return len(history.find("end", f"{name}/0")) if name.startswith("chained") and "/" not in name else 1
+
+
+def _check_repeats(history: History, name: str, periods: Sequence[Period], is_dead_letter: bool) -> Iterator[str]:
+    """No worker is ever hit, so a job starts once, unless a fault has ended its lease."""
+    starts, ends, sends = history.find("start", name), history.find("end", name), _count_sends(history, name)
+    for start in starts if sends == 1 else ():
+        begun, ended = (
+            sum(each.process == start.process and each.at_s < start.at_s for each in notes) for notes in (starts, ends)
+        )
+        if begun > ended:
+            yield f"started in {start.process} at {start.at_s:.1f}, which was still running it"
+    if name.startswith("requeued"):
+        return
+    first_s = starts[0].at_s
+    met = [each for each in periods if each.fault in ENDING_LEASES and first_s < each.ended_s + PREFETCHED_S]
+    excused_from_s = min((each.began_s for each in met), default=math.inf)
+    if sum(each.at_s < excused_from_s for each in starts) > max(sends, 1):
+        yield f"started {len(starts)} times: {', '.join(f'in {each.process} at {each.at_s:.1f}' for each in starts)}"
+    last_s = max(each.at_s for each in starts + ends)
+    if is_dead_letter and not name.startswith("failing") and last_s + IN_FLIGHT_S < excused_from_s:
+        yield "is a dead letter, although neither it nor its worker has failed"
+
+
 def _check_runs(history: History, name: str) -> Iterator[str]:
     view, starts = name.split("-", maxsplit=1)[0], history.find("start", name)
     inputs = [] if "/" in name else [f"{name}/{number}" for number in range(_INPUTS.get(view, 0))]
-    # Each stored copy has one first delivery. A chain's link is sent by each run of the link before it.
-    sends = len(history.find("end", inputs[0])) if inputs and view == "chained" else 1
-    if (copies := sum(not each.is_redelivered for each in starts)) > sends:
+    # Each stored copy has one first delivery.
+    if (copies := sum(not each.is_redelivered for each in starts)) > _count_sends(history, name):
         yield f"was stored {copies} times"
     yield from (f"got the results of {each.value}" for each in starts if each.value != inputs)
     if not all(any(end.at_s < starts[0].at_s for end in history.find("end", each)) for each in inputs):
@@ -144,7 +173,7 @@ def _check_runs(history: History, name: str) -> Iterator[str]:
 
 
 def _check_outcome(history: History, name: str, is_dead_letter: bool) -> Iterator[str]:
-    is_duplicate, fails = name.endswith("/duplicate"), name.startswith("failing")
+    is_duplicate, fails = name.endswith("/duplicate"), name.startswith(("failing", "requeued"))
     returned = [each.value for each in history.find("end", name)]
     if not (returned or is_dead_letter or is_duplicate):
         yield "has neither run nor become a dead letter"

@@ -4,9 +4,11 @@ import random
 from dataclasses import dataclass
 
 # A seed has one fault that takes clients long to notice, and two others.
-LONG = ("hang", "partition", "lost-majority")
-SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all")
+LONG = ("hang", "partition", "lost-majority", "silent-path")
+SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all", "stops")
 OUTAGES = ("lost-majority", "alarm", "crash-of-all")
+# A member ends the leases of a connection that is reset, and all its leases after a long time without a majority.
+ENDING_LEASES = ("broken-connections", "lost-majority")
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
 _LAYERS = ("", "celery-5.6", "celery-5.3", "celery-5.5", "celery-5.4")
 
@@ -30,7 +32,6 @@ def plan_of(seed: int) -> Plan:
     turn, index = divmod(seed, len(_APPLICATIONS))
     framework, backend = _APPLICATIONS[index]
     layer = _LAYERS[turn % len(_LAYERS)] if framework == "celery" else ""
-    short = SHORT[seed % len(SHORT)]
-    faults = [LONG[seed % len(LONG)], short, rng.choice([each for each in SHORT if each != short])]
+    faults = [LONG[(turn + index) % len(LONG)], *(SHORT[(2 * turn + index + each) % len(SHORT)] for each in (0, 1))]
     rng.shuffle(faults)
     return Plan(seed, framework, backend, layer, rng.random() < 0.4, tuple(faults))

@@ -1,6 +1,7 @@
 """Runs the faults of one plan.
 
-A fault of one member lasts until the application has got around it, or has missed its time. So a repair never helps.
+A fault of one member lasts until the application has got around it, or has missed its time, and longer than a lease.
+So a repair never helps. It hits a member that has delivered a running job.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.chaos.alarms import memory_alarm
+from tests.job_faults import long_jobs
 from tests.job_faults.checker import HURRIED, IN_FLIGHT_S, WORKER_S, History, Period, check
 from tests.job_faults.plan import OUTAGES, Plan
 from tests.job_faults.scene import WORKERS, Scene
@@ -19,6 +21,7 @@ from tests.support.waiting import HANG_S
 
 _OUTAGE_S = {"alarm": 12, "crash-of-all": 4, "lost-majority": 22}
 _PROBE_S = 10.0  # A load balancer needs this long to notice a silent member.
+_LEASE_S = 20.0  # The leases of a lost member expire within 15 s, and a second copy then needs time to start.
 _BREAKS, _BREAK_PAUSE_S = 12, 0.5
 _CALLS = 3  # Of each web process, which show that it has recovered.
 
@@ -32,15 +35,22 @@ class Outcome:
 
 async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float) -> Outcome:
     scene, periods = Scene(plan, directory, release), []
-    victims = random.Random(plan.seed).sample((1, 2, 3), 3)  # Clients have left the victim of an earlier fault.
+    rng = random.Random(plan.seed)
     async with AsyncExitStack() as stack:
         await scene.start(stack)
         programs = len(WORKERS) + (plan.framework == "celery")
         has_started = await scene.wait(lambda history: len(history.resumed_after_s(0)) == programs, 2 * HANG_S)
         assert has_started, "the application has not started"
-        for number, fault in enumerate(plan.faults):
-            periods.append(await _run_fault(scene, fault, victims[number % 3], slack_s))
-        violations = await _finish(scene, WORKER_S + 4 * slack_s)
+        for fault in plan.faults:
+            await long_jobs.start(scene)
+            victim = rng.choice(await scene.list_delivering_members())
+            periods.append(await _run_fault(scene, fault, victim, slack_s))
+        violations = await _finish(scene, WORKER_S + 4 * slack_s) + await scene.check_workers()
+        violations += [
+            f"member {each.id} has waited for its whole drain time"
+            for each in scene.cluster.members.values()
+            if "amqp_drain_timed_out" in each.log_text()
+        ]
         history = scene.history()
         violations += check(history, periods, await scene.read_dead_letters(), slack_s)
     longest_s: dict[str, float] = {}
@@ -59,17 +69,24 @@ async def _run_fault(scene: Scene, fault: str, victim: int, slack_s: float) -> P
     began_s = time.monotonic()
     print(f"  {time.strftime('%X')} {fault} (member {victim}, at {began_s:.1f})", flush=True)
     with _injected(scene, fault, victim):
+        long_jobs.release(scene, long_jobs.ENDING)  # No worker has noticed a silence yet, so their acks are lost.
         if fault == "broken-connections":
             await _break_connections(scene)
+        elif fault == "stops":
+            await _restart_in_turn(scene, victim)
         elif fault in OUTAGES:
             await asyncio.sleep(_OUTAGE_S[fault])
         else:
             await _wait_for_recovery(scene, slack_s)
+            await _outlast_leases(began_s)
     await scene.cluster.start_and_wait()
     scene.unready_since_s.clear()
     period = Period(fault, fault in OUTAGES, began_s, time.monotonic())
-    if fault in (*OUTAGES, "broken-connections"):
+    if fault in (*OUTAGES, "broken-connections", "stops"):
         await _wait_for_recovery(scene, slack_s)
+    # The time in which all members are down does not count for a lease.
+    await _outlast_leases(period.ended_s if fault == "crash-of-all" else began_s)
+    long_jobs.release(scene, long_jobs.OUTLASTING)
     # A call that this fault has blocked must not count for the next one.
     await scene.wait(
         lambda seen: all(e.ended_s < seen.now_s for e in seen.calls() if e.began_s < period.ended_s), HANG_S
@@ -85,8 +102,10 @@ def _injected(scene: Scene, fault: str, victim: int) -> Iterator[None]:
     with ExitStack() as repairs:
         for each in killed.get(fault, ()):
             cluster[each].kill()
-        if fault in ("hang", "partition", "slow-start"):
+        if fault in ("hang", "partition", "slow-start", "silent-path"):
             scene.unready_since_s[victim] = time.monotonic() + _PROBE_S
+        if fault == "silent-path":
+            repairs.enter_context(scene.silenced(victim))
         if fault == "hang":
             member.pause()
             repairs.callback(member.resume)
@@ -98,6 +117,17 @@ def _injected(scene: Scene, fault: str, victim: int) -> Iterator[None]:
         for each in cluster.members.values() if fault == "alarm" else ():
             repairs.enter_context(memory_alarm(each))
         yield
+
+
+async def _outlast_leases(since_s: float) -> None:
+    await asyncio.sleep(since_s + _LEASE_S - time.monotonic())
+
+
+async def _restart_in_turn(scene: Scene, first: int) -> None:
+    for member in sorted(scene.cluster.members.values(), key=lambda each: each.id != first):
+        status = await asyncio.to_thread(member.stop)
+        assert status == 0, f"member {member.id} has stopped with the status {status}"
+        await scene.cluster.start_and_wait()
 
 
 async def _break_connections(scene: Scene) -> None:

@@ -1,5 +1,6 @@
 """The checker accepts a correct history, and names each way in which one can be wrong."""
 
+import math
 import re
 from dataclasses import replace
 
@@ -9,7 +10,7 @@ from tests.job_faults.checker import HURRIED, History, Note, Period, check
 from tests.job_faults.plan import LONG, SHORT, plan_of
 from tests.support.repository import ROOT
 
-BODY = "joined-web1-0"
+JOB, BODY = "single-web1-1", "joined-web1-0"
 PARTS = [f"{BODY}/{number}" for number in range(4)]
 HANG, ALARM = Period("hang", False, 0, 40), Period("alarm", True, -20, 2)
 GOOD = {
@@ -17,7 +18,7 @@ GOOD = {
     "return": Note("return", BODY, "web1", 14, [BODY]),
     **{each: Note("end", each, "worker1", 20) for each in PARTS},
     "start": Note("start", BODY, "worker1", 21, PARTS),
-    "again": Note("start", BODY, "worker2", 22, PARTS, is_redelivered=True),
+    "other": Note("start", "single-web2-0", "worker2", 22, []),
     "end": Note("end", BODY, "worker1", 23, "total"),
     "result": Note("result", BODY, "web1", 24, ("SUCCESS", "total")),
 }
@@ -40,8 +41,8 @@ def test_correct_history_passes() -> None:
         ("return", {"event": "none"}, "has not returned"),
         ("return", RAISED, "failed after 13.0 s"),
         ("call", {"process": HURRIED}, "despite its deadline"),
-        ("again", {"at_s": 32}, "worker2 stood still"),
-        ("again", {"is_redelivered": False}, "stored 2 times"),
+        ("other", {"at_s": 32}, "worker2 stood still"),
+        ("other", {"name": BODY, "value": PARTS}, "stored 2 times"),
         ("start", {"value": PARTS[:2] * 2}, "got the results of"),
         (PARTS[3], {"at_s": 22}, "before its parts"),
         ("end", {"event": "none"}, "neither run nor"),
@@ -53,6 +54,61 @@ def test_correct_history_passes() -> None:
 )
 def test_wrong_history_is_named(key: str, changes: dict[str, object], expected: str) -> None:
     assert expected in violations(key, changes)
+
+
+def run_notes(process: str, began_s: float, ended_s: float, name: str = JOB, *, is_first: bool = False) -> list[Note]:
+    return [Note("start", name, process, began_s, [], not is_first), Note("end", name, process, ended_s)]
+
+
+def repeats(
+    fault: str, *later: Note, first: tuple[float, float] = (9, 40), name: str = JOB, is_dead: bool = False
+) -> str:
+    """Return the violations of a job whose first run is in worker1, with a fault from 10 s to 30 s."""
+    history = History([*run_notes("worker1", *first, name, is_first=True), *later], 100)
+    found = check(history, [Period(fault, False, 10, 30)], {name} if is_dead else set(), slack_s=math.inf)
+    return "\n".join(found)
+
+
+@pytest.mark.parametrize("fault", LONG + SHORT)
+def test_job_repeats_only_after_a_reset_or_a_lost_majority(fault: str) -> None:
+    may_repeat = fault in ("broken-connections", "lost-majority")
+    assert repeats(fault) == ""
+    for again in (run_notes("worker2", 25, 26), run_notes("worker1", 41, 42)):
+        assert ("started 2 times" in repeats(fault, *again)) != may_repeat
+    assert ("is a dead letter" in repeats(fault, is_dead=True)) != may_repeat
+
+
+@pytest.mark.parametrize("fault", LONG + SHORT)
+def test_no_fault_excuses_a_second_copy_in_one_worker(fault: str) -> None:
+    assert "worker1 at 25.0, which was still running it" in repeats(fault, *run_notes("worker1", 25, 26))
+
+
+@pytest.mark.parametrize(
+    ("first_s", "again_s", "is_excused"), [(1, 3, False), (8, 12, True), (33, 36, True), (35, 37, False)]
+)
+def test_reset_excuses_only_the_jobs_that_it_can_have_met(first_s: float, again_s: float, is_excused: bool) -> None:
+    found = repeats("broken-connections", *run_notes("worker2", again_s, again_s + 1), first=(first_s, first_s + 1))
+    assert (found == "") == is_excused
+
+
+def test_reset_excuses_no_earlier_repeat_of_a_job_that_is_still_running() -> None:
+    assert "started 2 times" in repeats("broken-connections", *run_notes("worker2", 5, 40), first=(1, 40))
+
+
+def test_job_may_requeue_itself_or_fail() -> None:
+    name = "requeued-web1-0"
+    assert repeats("hang", *run_notes("worker2", 41, 42, name), name=name, is_dead=True) == ""
+    name = "failing-web1-0"
+    assert repeats("hang", name=name, is_dead=True) == ""
+    assert "started 2 times" in repeats("hang", *run_notes("worker2", 41, 42, name), name=name, is_dead=True)
+
+
+def test_link_of_a_chain_starts_once_for_each_run_of_the_link_before_it() -> None:
+    name, link = "chained-web1-0", "chained-web1-0/0"
+    starts = [Note("start", name, "worker2", at_s, [link]) for at_s in (41, 42, 43)]
+    again = run_notes("worker2", 25, 26, link)
+    assert repeats("broken-connections", *again, *starts[:2], name=link) == ""
+    assert "started 3 times" in repeats("broken-connections", *again, *starts, name=link)
 
 
 def test_twenty_seeds_give_each_application_each_fault() -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from types import TracebackType
 
 _READ_BYTES = 1 << 16
@@ -24,13 +24,15 @@ class Balancer:
 
         `first` and `is_ready` take an index of `addresses`. A member that is not ready keeps its connections.
         """
-        self._targets = [(host, int(port)) for host, _, port in (address.rpartition(":") for address in addresses)]
+        self._targets = list(addresses)
         self._next = first
         self._source = source
         self._is_ready = is_ready
         self.accepted_s = 0.0  # When the last connection arrived.
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
+        self._sockets: dict[asyncio.Transport, str] = {}  # Both of each connection, with its member's address.
+        self._silenced: set[str] = set()
         self.address = ""
 
     async def __aenter__(self) -> "Balancer":
@@ -47,6 +49,26 @@ class Balancer:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
+    @contextlib.contextmanager
+    def silenced(self, address: str, *, spares_new: bool = False) -> Iterator[None]:
+        """Pass nothing to or from a member for the time of a block, not even a close. It all arrives afterwards.
+
+        That is a proxy that hangs, or with `spares_new` a NAT that has forgotten its connections.
+        """
+        if not spares_new:
+            self._silenced.add(address)
+        for each in self._list_sockets(address):
+            each.pause_reading()
+        try:
+            yield
+        finally:
+            self._silenced.discard(address)
+            for each in self._list_sockets(address):
+                each.resume_reading()
+
+    def _list_sockets(self, address: str) -> list[asyncio.Transport]:
+        return [each for each, target in self._sockets.items() if target == address]
+
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.accepted_s = time.monotonic()
         task = asyncio.create_task(self._serve(reader, writer))
@@ -60,17 +82,24 @@ class Balancer:
                 if not self._is_ready(index):
                     continue
                 with contextlib.suppress(OSError):
-                    there, back = await asyncio.open_connection(*self._targets[index], local_addr=(self._source, 0))
+                    host, _, port = self._targets[index].rpartition(":")
+                    there, back = await asyncio.open_connection(host, int(port), local_addr=(self._source, 0))
                     with contextlib.closing(back):
-                        await self._join((reader, back), (there, writer))
+                        await self._join(self._targets[index], (reader, back), (there, writer))
                     return
 
-    async def _join(self, *ways: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
+    async def _join(self, address: str, *ways: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
         """Pass on bytes in both ways until one side ends."""
+        for _, writer in ways:
+            self._sockets[writer.transport] = address
+            if address in self._silenced:
+                writer.transport.pause_reading()
         tasks = [asyncio.create_task(self._pass_on(*way)) for way in ways]
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
+            for _, writer in ways:
+                del self._sockets[writer.transport]
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

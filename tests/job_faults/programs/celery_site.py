@@ -4,7 +4,7 @@ import time
 
 from celery import Celery, chain, chord, group, signals, states
 from celery.exceptions import Reject
-from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve
+from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
 
 import sybline.celery
 
@@ -25,6 +25,8 @@ app.conf.update(
 def run(name, inputs=(), duration_s=0):
     redelivered = bool(app.current_task.request.delivery_info["redelivered"])
     note("start", name, is_redelivered=redelivered, value=[each[0] for each in inputs])
+    if not name.startswith("requeued"):  # Its repeats would hide those of a fault.
+        stay_long(name)
     time.sleep(duration_s)
     note("end", name, value=(result := [name, time.monotonic_ns()]))
     return result
@@ -95,7 +97,11 @@ def joined(name):
 
 
 def failing(name):
-    return {name: fail.delay(name, requeue=int(name[-1]) > 4).id}
+    return {name: fail.delay(name, requeue=False).id}
+
+
+def requeued(name):
+    return {name: fail.delay(name, requeue=True).id}
 
 
 def read_result(task_id):
@@ -112,6 +118,10 @@ def migrate():
     read_result("none")  # SQLAlchemy creates its tables.
 
 
+def ping():
+    print(*(name for reply in app.control.ping(limit=2, timeout=20) for name in reply))
+
+
 def web():
     read_result("none")  # Loading the backend takes seconds while all processes start, and no deadline covers it.
-    serve([single, countdown, batch, unique, chained, joined, joined, failing], read_result)
+    serve([single, countdown, batch, unique, chained, joined, joined, failing, requeued], read_result)

@@ -6,7 +6,7 @@ import dramatiq
 from dramatiq.middleware import CurrentMessage
 from dramatiq.results import ResultFailure, ResultMissing, Results
 from dramatiq.results.backends import RedisBackend
-from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve
+from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
 
 from sybline.dramatiq import SyblineBroker
 
@@ -19,6 +19,7 @@ dramatiq.set_broker(broker)
 def run(name, inputs=(), duration_s=0):
     redelivered = CurrentMessage.get_current_message().redelivered
     note("start", name, is_redelivered=redelivered, value=[each[0] for each in inputs])
+    stay_long(name)
     time.sleep(duration_s)
     note("end", name, value=(result := [name, time.monotonic_ns()]))
     return result

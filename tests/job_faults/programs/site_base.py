@@ -1,5 +1,6 @@
 """What both applications share: Django's settings, their notes, and the loop of a web process."""
 
+import contextlib
 import itertools
 import json
 import os
@@ -33,6 +34,19 @@ def note(event, name="", **fields):
     line = json.dumps({"event": event, "name": name, "process": PROCESS, "at_s": time.monotonic(), **fields})
     with Path("notes").open("a") as file:
         file.write(line + "\n")
+
+
+def stay_long(name):
+    """Become a long job if the test wants one in this worker, as `long_jobs.py` describes. A second copy stays too."""
+    for place in Path("long").iterdir():
+        own = place / name.replace("/", "+")
+        if not own.exists():
+            with contextlib.suppress(FileNotFoundError):
+                (place / PROCESS).rename(own)
+        if own.exists():
+            while own.exists():
+                time.sleep(0.2)
+            return
 
 
 def parts_of(name):
