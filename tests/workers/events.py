@@ -5,7 +5,8 @@ import signal
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from itertools import count
+from contextlib import ExitStack
+from itertools import count, product
 
 from sybline.v1 import queues_pb2
 from tests.support.admin_cli import id_at, members
@@ -20,6 +21,7 @@ STOPPING_S = 3.0  # A job goes on for this long after the drain has begun.
 KILLED_S = 30.0  # The job of a killed worker is requeued at once. A ping would notice only after two minutes.
 FROZEN_S = 200.0  # Heartbeats and pings notice a frozen worker within about two minutes.
 BACKLOG, BACKLOG_JOB_S = 4, 2
+LONG_JOB_S, SHORT_JOB_S, IDLE_MAX_S = 120, 3, 5.0
 STARTED, PAUSED = "amqp_drain_started", "amqp_workers_paused"  # In the members' logs.
 Event = Callable[[Fleet, int], Awaitable[None]]
 
@@ -127,6 +129,38 @@ async def restart_all_in_turn(fleet: Fleet) -> None:
     check(fleet, sent.__getitem__, lambda _: table.STOP)
 
 
+async def restart_beside_long_jobs(fleet: Fleet) -> None:
+    """Restart the members in turn, twice, while each worker runs a job of two minutes beside short ones."""
+    long = await fleet.start_job("long")
+    ends_s = time.monotonic() + LONG_JOB_S
+    # They are all sent first, so that a sender's failover is not taken for an idle worker.
+    shorts = [fleet.new_job(f"short@{SHORT_JOB_S}") for _ in range(LONG_JOB_S // SHORT_JOB_S + BACKLOG)]
+    busy = [each for each in fleet.workers if each.kind.slots > 1]
+    for job, worker in product(shorts, busy):
+        await fleet.send(worker, job)
+    began_s = time.monotonic()
+    for member in 2 * list(fleet.cluster.members):
+        fleet.unready.add(member)
+        assert await asyncio.to_thread(fleet.cluster[member].stop) == 0
+        await fleet.bring_back(member)
+    print(f"Two rolling restarts took {time.monotonic() - began_s:.0f} s.")
+    await asyncio.sleep(ends_s - time.monotonic())
+    released_s = time.monotonic()
+    await finish(fleet, long)
+    idle_s = {each.kind.name: find_longest_idle_s(each, began_s, released_s) for each in busy}
+    for name, longest_s in idle_s.items():
+        print(f"{name}: the longest idle time of its free slot was {longest_s:.1f} s")
+    check(fleet, lambda worker: [long, *(shorts if worker in busy else ())], lambda _: table.STOP)
+    assert max(idle_s.values(), default=0) <= IDLE_MAX_S, idle_s
+
+
+def find_longest_idle_s(worker: Worker, began_s: float, ended_s: float) -> float:
+    """Return the longest time from the end of a job to the next start, for a worker with one free slot."""
+    starts_s = [at_s for at_s, _ in worker.list_events("start")]
+    ends_s = [at_s for at_s, _ in worker.list_events("end") if began_s < at_s < min(ended_s, starts_s[-1])]
+    return max(next(each for each in starts_s if each >= end_s) - end_s for end_s in ends_s)
+
+
 async def scale_down(fleet: Fleet) -> None:
     """Remove two members as the operator does, so the second leaves a cluster of two."""
     cluster = fleet.cluster
@@ -194,6 +228,22 @@ async def fail_each_member(fleet: Fleet, failure: Event) -> None:
         rows = {each: table.OWN_MEMBER if each.kind.name in hit else table.OTHER_MEMBER for each in fleet.workers}
         check(fleet, lambda _, job=job: [job], rows.__getitem__)
         spared -= hit
+
+
+async def silence_paths(fleet: Fleet) -> None:
+    """Let a NAT forget each worker's connections to the member of its job. The jobs end meanwhile."""
+    job = await fleet.start_job("silent")
+    places = await fleet.find_members()
+    with ExitStack() as stack:
+        for worker in fleet.workers:
+            address = worker.kind.address_at(fleet.cluster[places[worker.kind.name]])
+            stack.enter_context(worker.balancer.silenced(address, spares_new=True))
+        await asyncio.sleep(SILENCE_S)
+        fleet.release(job)
+        await wait_until_requeued(fleet, FROZEN_S)
+    await finish(fleet, job)
+    await finish(fleet, await fleet.start_job("after"))
+    check(fleet, lambda _: [job], lambda _: table.SILENT_PATH)
 
 
 async def stop_everything(fleet: Fleet) -> None:

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import product
 from pathlib import Path
 
 import grpc
@@ -81,10 +82,14 @@ class Worker:
 
     def list_jobs(self, what: str) -> list[str]:
         """Return the job of each "start" or "end", or the text of each "error"."""
+        return [job for _, job in self.list_events(what)]
+
+    def list_events(self, what: str) -> list[tuple[float, str]]:
+        """Return the same, each after its monotonic time."""
         self.check_running()
         path = self.directory / "events"
-        events = [line.partition(" ") for line in (path.read_text().splitlines() if path.exists() else ())]
-        return [job for kind, _, job in events if kind == what]
+        events = [line.split(" ", 2) for line in (path.read_text().splitlines() if path.exists() else ())]
+        return [(float(at_s), job) for at_s, kind, job in events if kind == what]
 
 
 class Fleet:
@@ -103,8 +108,7 @@ class Fleet:
     async def send(self, worker: Worker, job: str) -> None:
         """Publish a job directly to a ready member."""
         member = self.cluster[min(self.cluster.members.keys() - self.unready)]
-        port = member.amqp_port if worker.kind.scheme == "amqp" else member.grpc_port
-        url = f"{worker.kind.scheme}://{LOGIN}@127.0.0.1:{port}"
+        url = f"{worker.kind.scheme}://{LOGIN}@{worker.kind.address_at(member)}"
         await asyncio.to_thread(worker.kind.send, url, worker.kind.queue, job)
 
     async def start_job(self, name: str) -> str:
@@ -184,11 +188,21 @@ class Fleet:
 
 @asynccontextmanager
 async def running_fleet(
-    directory: Path, kinds: Sequence[Kind], *, partitions: bool = False, settings: dict[str, str] | None = None
+    directory: Path,
+    kinds: Sequence[Kind],
+    *,
+    partitions: bool = False,
+    settings: dict[str, str] | None = None,
+    has_defaults: bool = False,
 ) -> AsyncIterator[Fleet]:
-    """Run one worker of each kind. With `partitions`, the members reach each other through `cluster.network`."""
+    """Run one worker of each kind. With `partitions`, the members reach each other through `cluster.network`.
+
+    With `has_defaults`, they stop as those of a user do who has set nothing.
+    """
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory, settings=SETTINGS | (settings or {}), amqp=True))
+        for member, name in product(cluster.members.values(), SETTINGS if has_defaults else ()):
+            del member.environment[name]
         await cluster.restart()
         if partitions:
             cluster.kill_all()
@@ -196,9 +210,8 @@ async def running_fleet(
             await cluster.restart()
         fleet = Fleet(cluster)
         for number, kind in enumerate(kinds):
-            ports = [each.amqp_port if kind.scheme == "amqp" else each.grpc_port for each in cluster.members.values()]
             balancer = Balancer(
-                [f"127.0.0.1:{port}" for port in ports],
+                [kind.address_at(each) for each in cluster.members.values()],
                 source=f"127.0.1.{number + 1}",
                 first=number,
                 is_ready=lambda index: index + 1 not in fleet.unready,

@@ -3,19 +3,19 @@
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import product
 
 import pika
 from celery import Celery
 
 import sybline
-from tests.support.cluster import ROOT
+from tests.support.cluster import ROOT, Member
 
 PROGRAMS = "tests.workers.programs"
 PACKAGES = ROOT / "build" / "workers"  # `make test-workers` installs dramatiq and nameko there.
+_INSTALLED = {"PYTHONPATH": f"{PACKAGES}:{ROOT}"}
 # The columns of the manual's table.
-RESUMING, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(4)
+RESUMING, CELERY_SETUP, SYBLINE_BROKER, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(6)
 
 
 @dataclass(frozen=True)
@@ -28,10 +28,14 @@ class Kind:
     environment: Mapping[str, str] = field(default_factory=dict)
     own_queue: str = ""
     has_supervisor: bool = False  # A child has the connections, and works on without the first process.
+    slots: int = 2
 
     @property
     def queue(self) -> str:
         return self.own_queue or self.name
+
+    def address_at(self, member: Member) -> str:
+        return f"127.0.0.1:{member.amqp_port}" if self.scheme == "amqp" else member.address
 
 
 def _send_to_celery(url: str, queue: str, job: str) -> None:
@@ -65,29 +69,37 @@ def _send_with_client(url: str, queue: str, job: str) -> None:
 
 def _celery(scheme: str, pool: str, settings: str) -> Kind:
     name = f"celery-{scheme}-{pool}-{settings}"
-    column = EARLY_ACKS if settings == "defaults" else CELERY_AMQP if scheme == "amqp" else RESUMING
-    worker = ("worker", "--pool", pool, "--concurrency", "2", "--hostname", name, "--loglevel", "INFO")
+    late_acks = CELERY_AMQP if scheme == "amqp" else RESUMING
+    column = {"defaults": EARLY_ACKS, "tutorial": late_acks, "setup": CELERY_SETUP}[settings]
+    slots = 1 if pool == "solo" else 2
+    worker = ("worker", "--pool", pool, "--concurrency", str(slots), "--hostname", name, "--loglevel", "INFO")
     if (scheme, pool) == ("amqp", "gevent"):  # As docs/celery.md advises.
         worker += ("--without-heartbeat",)
     arguments = ("-m", "celery", "--app", f"{PROGRAMS}.celery_app", *worker)
-    return Kind(name, column, scheme, arguments, _send_to_celery, {"WORKER_SETTINGS": settings, "C_FORCE_ROOT": "1"})
+    environment = {"WORKER_SETTINGS": settings, "C_FORCE_ROOT": "1"}
+    return Kind(name, column, scheme, arguments, _send_to_celery, environment, slots=slots)
 
 
-_installed = partial(Kind, column=OTHER_AMQP, scheme="amqp", environment={"PYTHONPATH": f"{PACKAGES}:{ROOT}"})
+def _dramatiq(name: str, column: int, settings: str) -> Kind:
+    arguments = ("-m", "dramatiq", f"{PROGRAMS}.dramatiq_app", "--processes", "1", "--threads", "2")
+    environment = _INSTALLED | {"WORKER_SETTINGS": settings}
+    return Kind(name, column, "amqp", arguments, _send_to_dramatiq, environment, has_supervisor=True)
+
+
 KINDS = {
     each.name: each
     for each in (
         *(_celery(*each) for each in product(("amqp", "sybline"), ("prefork", "gevent"), ("defaults", "tutorial"))),
-        _installed(
-            name="dramatiq",
-            arguments=("-m", "dramatiq", f"{PROGRAMS}.dramatiq_app", "--processes", "1", "--threads", "2"),
-            send=_send_to_dramatiq,
-            has_supervisor=True,
-        ),
-        _installed(
+        *(_celery("amqp", pool, "setup") for pool in ("prefork", "gevent", "threads", "solo")),
+        _dramatiq("dramatiq", OTHER_AMQP, "defaults"),
+        _dramatiq("dramatiq-setup", SYBLINE_BROKER, "setup"),
+        Kind(
             name="nameko",
+            column=OTHER_AMQP,
+            scheme="amqp",
             arguments=("-m", f"{PROGRAMS}.nameko_app"),
             send=_send_to_nameko,
+            environment=_INSTALLED,
             own_queue="evt-shop-job--orders.run",
         ),
         Kind("get-loop", OTHER_AMQP, "amqp", ("-m", f"{PROGRAMS}.get_loop"), _publish),

@@ -1,6 +1,6 @@
 """Every kind of worker through every event: `make test-workers`. `tests/integration/test_workers.py` is the short form.
 
-WORKERS_ONLY, a regular expression, chooses some kinds.
+WORKERS_ONLY, a regular expression, chooses some kinds for the events.
 """
 
 import os
@@ -13,7 +13,7 @@ import pytest
 from tests.support.cluster import started_by_forks
 from tests.workers import events
 from tests.workers.fleet import running_fleet
-from tests.workers.kinds import KINDS
+from tests.workers.kinds import CELERY_SETUP, KINDS, SYBLINE_BROKER
 
 pytestmark = pytest.mark.integration
 
@@ -22,6 +22,7 @@ EVENTS = {  # The longest are first.
     "partition": partial(events.fail_each_member, failure=events.partition),
     "kill": partial(events.fail_each_member, failure=events.kill),
     "frozen_worker": events.freeze_workers,
+    "silent_path": events.silence_paths,
     "outage": events.stop_everything,
     "sigterm": events.stop_each_member,
     "rolling_restart": events.restart_all_in_turn,
@@ -38,3 +39,10 @@ async def test_jobs_start_as_often_as_the_manual_says(event: str, tmp_path: Path
     with started_by_forks():
         async with running_fleet(tmp_path, kinds, partitions=event == "partition") as fleet:
             await EVENTS[event](fleet)
+
+
+async def test_restarts_with_default_settings_repeat_no_long_job_and_idle_no_slot(tmp_path: Path) -> None:
+    kinds = [each for each in KINDS.values() if each.column in (CELERY_SETUP, SYBLINE_BROKER)]
+    with started_by_forks():
+        async with running_fleet(tmp_path, kinds, has_defaults=True) as fleet:
+            await events.restart_beside_long_jobs(fleet)

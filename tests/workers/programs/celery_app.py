@@ -1,6 +1,4 @@
-"""A Celery application with its defaults, or with the settings of the tutorial."""
-
-import os
+"""A Celery application with its defaults, with the settings of the tutorial, or with `setup`."""
 
 from celery import Celery
 
@@ -11,10 +9,14 @@ app.conf.task_default_queue = jobs.setting("QUEUE")
 # The transports encode messages differently, so their workers must not hear each other.
 _SCHEME = jobs.setting("URL").partition(":")[0]
 app.conf.update(event_exchange=f"events-{_SCHEME}", control_exchange=f"control-{_SCHEME}")
-if os.environ["WORKER_SETTINGS"] == "tutorial":
+if jobs.setting("SETTINGS") == "tutorial":
     app.conf.update(
         broker_transport_options={"confirm_publish": True}, task_acks_late=True, worker_prefetch_multiplier=1
     )
+if jobs.setting("SETTINGS") == "setup":
+    import sybline.celery
+
+    sybline.celery.setup(app)
 
 
 @app.task(name="job")

@@ -8,13 +8,13 @@ POLL_S = 0.1
 
 
 def setting(name: str) -> str:
-    """Return the `URL`, the `QUEUE` or the `DIRECTORY` that the test has given this worker."""
+    """Return the `URL`, the `QUEUE`, the `DIRECTORY` or the `SETTINGS` that the test has given this worker."""
     return os.environ[f"WORKER_{name}"]
 
 
 def record(what: str, job: str) -> None:
     with Path(setting("DIRECTORY"), "events").open("a") as events:
-        events.write(f"{what} {job}\n")
+        events.write(f"{time.monotonic()} {what} {job}\n")
 
 
 def work(job: str) -> None:
