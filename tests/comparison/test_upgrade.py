@@ -3,7 +3,9 @@
 import asyncio
 import shutil
 import sys
+from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -12,6 +14,7 @@ from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import queues_pb2 as pb
 from tests.comparison.harness import CURRENT, Side, compare_with_releases
 from tests.support.admin_cli import ask
+from tests.support.balancer import Balancer
 from tests.support.cluster import ADMIN
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -95,6 +98,37 @@ async def fixtures(side: Side) -> None:
     assert len(side.notes()) == 2
 
 
-@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, fixtures])
+class StallingLink(Balancer):
+    def __init__(self, address: str) -> None:
+        super().__init__([address])
+        self.is_open = asyncio.Event()
+        self.is_open.set()
+
+    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError):
+            while (data := await reader.read(1 << 16), await self.is_open.wait())[0]:
+                writer.write(data)
+
+
+async def stall(side: Side) -> None:
+    await side.broker.create_queue("celery", max_attempts=1, dead_letters=True)
+    shell, address = (
+        side.shell("shell", "stall_app"),
+        urlsplit(side.environment["BROKER_URL"]).netloc.rpartition("@")[2],
+    )
+    async with StallingLink(address) as link:
+        side.environment["BROKER_URL"] = side.environment["BROKER_URL"].replace(address, link.address)
+        side.start("worker", *WORKER.replace("upgrade", "stall").replace("solo", "threads").split())
+        await shell.run("result = charge.apply_async(link_error=refund.s())")
+        await side.wait_for_notes("runs of the task behind a stalled link")
+        link.is_open.clear()
+        await asyncio.sleep(18)  # Release 0.10.0 leaves a member after 15 s.
+        link.is_open.set()
+        await asyncio.sleep(8)  # It then polls for orphans.
+        (side.directory / "released").touch()
+        await shell.run("result.get(propagate=False); note('state of the task behind a stalled link', result.state)")
+
+
+@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, fixtures, stall])
 async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
-    await compare_with_releases(tmp_path, scenario, since=9 if scenario is fixtures else 8, packages=["beat"])
+    await compare_with_releases(tmp_path, scenario, since=9 if scenario in (fixtures, stall) else 8, packages=["beat"])

@@ -19,6 +19,9 @@ LEAK = "0.8.0 let a user read the failed jobs of a queue that was closed to that
 # By release: a difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, dict[str, str]] = {
     TENTH: {
+        "state of the task behind a stalled link: FAILURE -> SUCCESS": BROKEN,
+        "error callbacks of the task behind a stalled link: 1 -> 0": BROKEN,
+        "runs of interrupted: 4 -> 2": "It doubled jobs.",
         "jobs of * beneath a hook: 0 -> 1": BROKEN,
         "jobs of * under a tracer * ours: * -> *": TRACED,
         "jobs of three accounts behind a partial: 1 -> 3": "It lost jobs.",

@@ -120,6 +120,16 @@ async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp
     assert counts(amqp) == (0, 1)
 
 
+async def test_stopping_member_closes_the_other_consumers_of_the_worker(amqp: Amqp) -> None:
+    worker, _ = await start_jobs(amqp, b"job")
+    own = await worker.client.channel()
+    await fill(own, "other", b"message")
+    await own.call("basic.consume", queue="other")
+    await own.receive()
+    await amqp.server.drain(0.1)
+    await until(lambda: (counts(amqp), counts(amqp, "other")) == ((0, 1), (1, 0)))
+
+
 async def test_stopping_member_waits_until_all_members_can_resume() -> None:
     async with serving_amqp(version=10) as amqp:
         worker, _ = await start_jobs(amqp, b"job")

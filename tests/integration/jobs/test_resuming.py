@@ -91,7 +91,7 @@ class Scene:
     async def has_consumer(self) -> bool:
         request = queues_pb2.GetQueueRequest(name="jobs", with_consumers=True)
         found = await ask(self.cluster[self.path.member].address, "Queues.GetQueue", request)
-        return any(each.prefetch and each.member == f"member-{self.path.member}" for each in found.consumers)
+        return any(each.prefetch and each.member == f"member-{self.path.member}" for each in found.queue.consumers)
 
     @property
     def letters(self) -> str:

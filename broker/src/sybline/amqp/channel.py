@@ -419,18 +419,14 @@ class AmqpChannel:
         if self.task is not None and self.held_operation is None:
             self.task.cancel()
 
-    def release(self, *, is_broken: bool) -> "list[asyncio.Future[Any]]":
+    def release(self, *, is_broken: bool, spares_resumable: bool = False) -> "list[asyncio.Future[Any]]":
         """Release the channel's resources, and return the pending work to await. This is idempotent."""
-        self.suspend()
-        return self.consumers.close(is_broken=is_broken)
-
-    def suspend(self) -> None:
-        """Release everything but the consumers and their leases."""
         self.is_open = False
         self._content.reset()
         vars(self).pop("_handlers", None)  # They refer to this channel.
         if self._transaction is not None:
             self._transaction.roll_back()
+        return self.consumers.close(is_broken=is_broken, spares_resumable=spares_resumable)
 
     def _free_channel_number(self) -> None:
         """Free the channel number. Remaining backlog frames belong to the next channel with that number."""

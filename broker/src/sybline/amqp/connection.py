@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import Any, Final
 
 import structlog
@@ -390,28 +391,28 @@ class AmqpConnection:
             self._timer.cancel()
         for task in self.client.tasks:
             task.cancel()
-        channels, has_grace = list(self.channels.values()), self._grace_s and self.is_resumable
-        for channel in channels:
-            channel.suspend()
+        channels, has_grace = list(self.channels.values()), bool(self._grace_s) and self.is_resumable
+        released = [each.release(is_broken=is_broken, spares_resumable=has_grace) for each in channels]
+        outcomes = list(chain.from_iterable(released))
         self._context.channels.add(self.client.login.vhost, -len(channels))
         self.channels.clear()
         self.publisher.close()
         self.sender.close()
         self.intake.close()
-        if not self._has_session:
-            return []
-        self._has_session = False
-        end_session = partial(self._end_session, channels, is_broken=is_broken)
         if has_grace:
-            release_after_grace(self.client, self._grace_s, end_session)
-            return []
-        return end_session()
-
-    def _end_session(self, channels: list[AmqpChannel], *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
-        outcomes = [each for channel in channels for each in channel.release(is_broken=is_broken)]
-        outcomes.append(asyncio.get_running_loop().create_future())
-        self._context.gate.consumers.disconnect(self.client.login, partial(set_outcome, outcomes[-1]))
+            release_after_grace(
+                self.client, self._grace_s, partial(self._release_spared, channels, is_broken=is_broken)
+            )
+        elif self._has_session:
+            outcomes.append(asyncio.get_running_loop().create_future())
+            self._context.gate.consumers.disconnect(self.client.login, partial(set_outcome, outcomes[-1]))
+        self._has_session = False
         return outcomes
+
+    def _release_spared(self, channels: list[AmqpChannel], *, is_broken: bool) -> None:
+        for channel in channels:
+            channel.release(is_broken=is_broken)
+        self._context.gate.consumers.disconnect(self.client.login, ignore)
 
     async def _close_socket(self) -> None:
         self.wire.close()

@@ -345,14 +345,19 @@ class ChannelConsumers:
         for owner in self._open:
             owner.consumer.stop_leasing()
 
-    def close(self, *, is_broken: bool) -> "list[asyncio.Future[Outcome]]":
+    def close(self, *, is_broken: bool, spares_resumable: bool = False) -> "list[asyncio.Future[Outcome]]":
         """Close all consumers and requeue their messages. `is_broken` handles them like expired leases (N-5)."""
         self.stop()
         self.tags.unacked.clear()
         self._fail = ignore
-        for owner in list(self._open):
+        closing = [each for each in self._open if not (spares_resumable and self._is_taken_over(each))]
+        for owner in closing:
             self._cancel(owner, notifies=False)
-        return [self._close(owner, is_broken=is_broken or self.has_timed_out) for owner in list(self._open)]
+        return [self._close(owner, is_broken=is_broken or self.has_timed_out) for owner in closing]
+
+    def _is_taken_over(self, owner: AmqpConsumer) -> bool:
+        """The end of a consumer would delete an exclusive queue that is also auto-delete."""
+        return owner.consumer.is_resumable or bool(self._client.machine().owning_connection(owner.consumer.key))
 
 
 def _ignore_unsubscribe_result(_outcome: Outcome) -> None:

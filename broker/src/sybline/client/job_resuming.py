@@ -207,12 +207,12 @@ class Resumer:
                 self._wake.wait(_POLL_S)
             with Send(_CALL_S):
                 connection.close()
-        except BaseException:
-            if self.leases.lose(own):
-                self._lost.append(own)
-            connection.abandon()
-            raise
-        self.finish(own)
+            self.finish(own)
+        finally:
+            if self.leases.lose(own):  # It has failed.
+                with self._lock:
+                    self._lost.append(own)
+                connection.abandon()
 
     def _is_needed(self, own: LeaseChannel) -> bool:
         has_leases = any(each.is_on(own) for each in self.leases.list_open())

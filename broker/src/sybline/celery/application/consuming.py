@@ -45,7 +45,7 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
         consumer.start_resumable_channel()
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if isinstance(link, AmqpLink) and consumer.hub is None:
-            _report_lost_connection(consumer.connection)
+            _report_lost_connection(consumer)
 
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
@@ -59,13 +59,12 @@ def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **option
         consume(*values, **options)
 
 
-def _report_lost_connection(connection: Any) -> None:
+def _report_lost_connection(consumer: Any) -> None:
     """Make a worker's loop fail once its connection is lost, so that Celery restarts its consumers."""
-    original, drain_events = connection.connection, connection.drain_events
+    connection, drain_events = consumer.connection, consumer.connection.drain_events
 
     def drain_if_connected(**options: Any) -> Any:
-        if not original.connected:
-            raise ConnectionError("the connection to the broker was lost")
+        consumer.raise_if_lost()
         return drain_events(**options)
 
     patches.DRAIN_EVENTS.apply(connection, drain_if_connected)
@@ -88,6 +87,7 @@ class JobConsumer(ResumingConsumer):
         self.background = BackgroundCalls(self)
         self.unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
+        self._opened: Any = None  # py-amqp's connection, as `connect` has opened it.
         self.job_queues = JobQueues(self, options["app"])
         # The loop itself runs the task, or waits for a free greenlet.
         if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
@@ -100,7 +100,14 @@ class JobConsumer(ResumingConsumer):
         if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
             # The command `autoscale` leaves the pool's size here.
             self.initial_prefetch_count = self.max_prefetch_count
-        return self._inherited.connect()
+        connection = self._inherited.connect()
+        self._opened = connection.connection if isinstance(self.link, AmqpLink) else None
+        return connection
+
+    def raise_if_lost(self) -> None:
+        """Have Celery restart its consumers if kombu has replaced their connection, which it does silently."""
+        if self._opened is not None and not self._opened.connected:
+            raise ConnectionError("the connection to the broker was lost")
 
     def ensure_connected(self, conn: Any) -> Any:
         connection = super().ensure_connected(conn)
@@ -113,6 +120,7 @@ class JobConsumer(ResumingConsumer):
         self._inherited.cancel_task_queue(queue)
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
+        self.raise_if_lost()  # The loop starts next, and a step such as mingle may have ignored the error.
         handle = super().create_task_handler(*values, **options)
 
         def handle_as_current(message: Any) -> object:
