@@ -77,8 +77,8 @@ class WorkerLeases:
             own = self._open.get(message) or self._unconfirmed.get(message)
         return store_failure() if own is None or own.verdict in ("release", "requeue") else own.verdict is not None
 
-    def receive(self, channel: LeaseChannel, receipt: str, settle: Settle, *, may_start: bool = True) -> Lease | None:
-        """Note a delivery. Return its lease if its job is to start, and None if the worker has that already."""
+    def receive(self, channel: LeaseChannel, receipt: str, settle: Settle, *, is_resumed: bool = False) -> Lease | None:
+        """Note a delivery, and return its lease if its job is to start. One that `is_resumed` starts none."""
         message = _message_of(receipt)
         with self._lock:
             if channel.is_lost:  # Its successor releases the message.
@@ -88,10 +88,11 @@ class WorkerLeases:
                 lease.carriers.append((channel, settle))
                 return None
             lease = self._unconfirmed.pop(message, None)
-            if lease is not None and _still_applies(lease, receipt):
+            # After a requeue, or a reject and a redrive, a new delivery is meant to run again.
+            if lease is not None and (lease.verdict == "ack" or (is_resumed and lease.receipt == receipt)):
                 lease.receipt, lease.was_sent = receipt, True
                 self._remember(channel, lease)
-            elif may_start:
+            elif not is_resumed:
                 lease = self._open[message] = Lease(receipt)
                 lease.carriers.append((channel, settle))
                 self._recent_max = max(self._recent_max, 2 * len(self._open))
@@ -148,8 +149,3 @@ class WorkerLeases:
 
 def _message_of(receipt: str) -> str:
     return receipt.partition(":")[0]
-
-
-def _still_applies(lease: Lease, receipt: str) -> bool:
-    """A committed requeue, or a redrive after a committed reject, delivers the message again for a new run."""
-    return lease.receipt == receipt or lease.verdict == "ack" or (lease.verdict == "reject" and not lease.was_sent)

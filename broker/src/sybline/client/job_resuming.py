@@ -228,7 +228,7 @@ class Resumer:
                 delivery = connection.get(extensions.RESUME_QUEUE)
             if delivery is not None:
                 settle = partial(self._queue_verdict, connection.channel, delivery[0])
-                self.leases.receive(connection.channel, delivery[1], settle, may_start=False)
+                self.leases.receive(connection.channel, delivery[1], settle, is_resumed=True)
         self._refusals = 0
         if resumed:
             log.info("This worker has resumed %d unacked jobs on a new connection", resumed)

@@ -44,8 +44,12 @@ class ResumableConsumer(ActorConsumer):
     def _lose(self) -> None:
         self._resumer.lose(self._leased)
         abandon(self.connection)
+        self._release_dropped()
+
+    def _release_dropped(self) -> None:
+        """Dramatiq drops the messages that wait for their ETA, and so does the timer of an unknown actor."""
         for lease in self._list_leases():
-            if (job := lease.job) and not job.is_queued:  # dramatiq drops the messages that wait for their ETA.
+            if (job := lease.job) and not job.is_queued:
                 self._leases.settle(lease, "release")
 
     # --- deliveries ---
@@ -123,6 +127,7 @@ class ResumableConsumer(ActorConsumer):
                     super().close()
             finally:
                 self._resumer.finish(self._leased)
+                self._release_dropped()
         else:
             self._lose()
 

@@ -1,0 +1,89 @@
+"""Which deliveries a worker starts after a lost connection, and which verdicts it sends again."""
+
+import socket
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from sybline.client.job_leases import LeaseChannel, WorkerLeases
+from sybline.client.job_resuming import read_resume_options
+
+
+@pytest.fixture
+def new_channel() -> Iterator[Callable[[], LeaseChannel]]:
+    channels = []
+    with socket.socket() as unconnected:
+
+        def new() -> LeaseChannel:
+            channels.append(LeaseChannel({"sybline.resume": {"connection": len(channels)}}, unconnected.fileno()))
+            return channels[-1]
+
+        yield new
+    for each in channels:
+        each.close_socket()
+
+
+@pytest.mark.parametrize("ends_after_the_loss", [False, True])
+@pytest.mark.parametrize(
+    ("verdict", "receipt", "is_resumed", "outcome"),
+    [
+        ("ack", "m:1", True, "ack"),
+        ("reject", "m:1", True, "reject"),
+        ("requeue", "m:1", True, "requeue"),
+        ("requeue", "m:2", True, "release"),  # The requeue was committed, and the next delivery never arrived.
+        ("ack", "m:2", False, "ack"),  # A reset has requeued a job that succeeded.
+        ("requeue", "m:2", False, "start"),
+        ("reject", "m:1", False, "start"),  # It was redriven.
+        ("release", "m:2", False, "start"),
+        ("ack", "other:1", True, "release"),
+    ],
+)
+def test_delivery_after_a_loss(new_channel, ends_after_the_loss, verdict, receipt, is_resumed, outcome) -> None:
+    leases, earlier, sent = WorkerLeases(), new_channel(), []
+    lease = leases.receive(earlier, "m:1", lambda *_: None)
+    if ends_after_the_loss:
+        leases.lose(earlier)
+    leases.settle(lease, verdict)
+    leases.lose(earlier)
+    if leases.receive(new_channel(), receipt, lambda each, _: sent.append(each), is_resumed=is_resumed):
+        sent.append("start")
+    assert sent == [outcome]
+
+
+def test_running_job_acks_each_of_its_open_deliveries_with_its_error(new_channel) -> None:
+    leases, lost, current, sent = WorkerLeases(), new_channel(), new_channel(), []
+    lease = leases.receive(lost, "m:1", lambda *_: sent.append("lost"))
+    leases.lose(lost)
+    assert leases.list_stranded() == {"m"}
+    for receipt in ("m:2", "m:3"):
+        assert leases.receive(current, receipt, lambda *each: sent.append(each)) is None
+    lease.error = "LookupError"
+    leases.settle(lease, "reject")
+    assert (sent, leases.list_open()) == ([("reject", "LookupError")] * 2, [])
+
+
+@pytest.mark.parametrize(
+    ("verdict", "is_stored", "has_ended"), [(None, False, False), ("ack", False, True), ("release", True, True)]
+)
+def test_worker_fails_no_orphan_that_it_has_run(new_channel, verdict, is_stored, has_ended) -> None:
+    leases, lost, stored = WorkerLeases(), new_channel(), []
+    lease = leases.receive(lost, "m:1", lambda *_: None)
+    leases.lose(lost)
+    if verdict:
+        leases.settle(lease, verdict)
+    assert leases.end_orphan({"x-sybline-receipt": "m:0"}, lambda: stored.append(1) is None) == has_ended
+    assert bool(stored) == is_stored
+
+
+@pytest.mark.parametrize(
+    ("silence", "grace", "text"),
+    [
+        (1, None, "silence_timeout must be at least 3 seconds"),
+        ("soon", None, "silence_timeout must be"),
+        (None, "6m", "resume_grace must be from 0 to 300 seconds"),
+        (None, True, "resume_grace must be"),
+    ],
+)
+def test_invalid_option_is_named_with_its_range(silence, grace, text) -> None:
+    with pytest.raises(ValueError, match=text):
+        read_resume_options(silence, grace)
