@@ -319,6 +319,8 @@ BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))
 BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--jobs $(N))
 ## 1,000 periodic jobs that three schedulers send in the same minute
 BENCH.schedules = tests.bench.schedules
+## 1,000 entries of django-celery-beat that are due together, with and without `setup` (needs PostgreSQL); takes parts
+BENCH.due-schedules = tests.bench.due_schedules $(PARTS)
 ## a frequent periodic job beside 10,000 idle ones, with and without `setup`; takes parts
 BENCH.idle-schedules = tests.bench.idle_schedules $(PARTS)
 ## the CPU time of a job history under Celery, and a search among a million records

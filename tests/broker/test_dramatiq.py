@@ -191,6 +191,17 @@ async def test_unknown_actor_returns_with_its_error_until_its_time_is_over(monke
         await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
 
 
+async def test_old_and_unknown_messages_leave_their_token_to_a_live_one(monkeypatch) -> None:
+    monkeypatch.setattr(unknown_jobs, "DELAY_MS_MIN", 60_000)
+    async with serving(AgeLimit(), queues={"default": {"rate_limit": "1/h", "rate_burst": 1}}) as (amqp, broker):
+        actor = dramatiq.actor((ran := list[str]()).append, actor_name="job", broker=broker)
+        old, unknown = actor.message_with_options(args=("old",), max_age=1), actor.message().copy(actor_name="new")
+        for message in (old, unknown, actor.message("first"), actor.message("second")):
+            await asyncio.to_thread(broker.enqueue, message)
+        await work_until(broker, lambda: ran and not queue(amqp).leased)
+        assert (ran, queue(amqp).ready) == (["first"], 1)
+
+
 async def test_hooks_and_join_know_delays_and_duplicates() -> None:
     hooks = {"__module__": "django_dramatiq.middleware", "after_enqueue": Mock(), "after_skip_message": Mock()}
     admin: Any = type("AdminMiddleware", (dramatiq.Middleware,), hooks)()

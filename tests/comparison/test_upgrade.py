@@ -89,6 +89,25 @@ async def neighbours(side: Side) -> None:
         ] * 2
 
 
+async def revocations(side: Side) -> None:
+    side.environment["CELERY_WORKER_REVOKE_EXPIRES"] = "0"  # This gives the behaviour of 0.9.0.
+    address, command = side.cluster.addresses[0], WORKER.replace("upgrade_app", "revoking_app").split()
+    right = accounts.Right(action="SubmitBatchedMessages", allow=["reply.celery.pidbox/*"])
+    await ask(address, "Accounts.PutRole", accounts.PutRoleRequest(name="replier", rights=[right]))
+    user = accounts.CreateUserRequest(username="ann", password=PASSWORD, roles=["replier"])
+    await ask(address, "Accounts.CreateUser", user)
+    worker, shell = side.start("first", *command), side.shell("shell", "revoking_app")
+    await shell.run("work.delay('the first task')")
+    await side.wait_for_notes("runs of the first task")
+    await shell.run("revoke()")
+    await worker.stop()
+    await asyncio.sleep(1)  # A task has its time in whole seconds.
+    await shell.run("send_later_tasks()")
+    await shell.run(f"forge_record('amqp://ann:{PASSWORD}@127.0.0.1:{side.cluster[1].amqp_port}')")
+    side.start("second", *command)
+    await side.wait_for_notes("runs of the last task")
+
+
 async def fixtures(side: Side) -> None:
     side.python = Path(sys.executable)  # The fixtures start a member.
     side.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
@@ -129,6 +148,6 @@ async def stall(side: Side) -> None:
         await shell.run("result.get(propagate=False); note('state of the task behind a stalled link', result.state)")
 
 
-@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, fixtures, stall])
+@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, revocations, fixtures, stall])
 async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
     await compare_with_releases(tmp_path, scenario, since=9 if scenario in (fixtures, stall) else 8, packages=["beat"])

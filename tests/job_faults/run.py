@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.chaos.alarms import memory_alarm
 from tests.job_faults import long_jobs
+from tests.job_faults.backend_outage import fail_backend
 from tests.job_faults.checker import HURRIED, IN_FLIGHT_S, WORKER_S, History, Period, check
 from tests.job_faults.plan import OUTAGES, Plan
 from tests.job_faults.scene import WORKERS, Scene
@@ -53,6 +54,7 @@ async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float)
         ]
         history = scene.history()
         violations += check(history, periods, await scene.read_dead_letters(), slack_s)
+        violations += await fail_backend(scene, slack_s) if plan.framework == "celery" else ()
     longest_s: dict[str, float] = {}
     for period, calls in history.calls_by_period(periods).items():
         for call in calls if period else ():

@@ -46,7 +46,7 @@ class Scene:
         self._release = releases.installed(release) if release else None
         self._processes = Processes()
         self._proxies: list[BreakingProxy] = []
-        self._environment: dict[str, str] = {}  # Of a program that runs beside the application.
+        self.environment: dict[str, str] = {}  # Of a program that runs beside the application.
         self._notes: list[Note] = []
         self._url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
 
@@ -54,7 +54,8 @@ class Scene:
         """Start everything, and leave it to `stack` to stop it."""
         (self.directory / "notes").touch()
         (self.directory / "long").mkdir()
-        postgres, redis = stack.enter_context(PostgresServer()), RedisServer(self.directory / "redis")
+        postgres = stack.enter_context(PostgresServer())
+        self.redis = redis = RedisServer(self.directory / "redis", ["appendonly yes"])
         stack.callback(redis.stop)
         redis.start()
         stack.enter_context(self.cluster)
@@ -64,7 +65,7 @@ class Scene:
         path += [environments.layer(self.plan.layer)] if self.plan.layer else []
         scene = {"seed": self.plan.seed, "backend": self.plan.backend, "postgres": postgres.port, "redis": redis.port}
         shared = {"PYTHONPATH": os.pathsep.join(map(str, path)), "SCENE": json.dumps(scene)}
-        self._environment = shared | {"PROCESS": "admin", "BROKER_URLS": urls[0]}
+        self.environment = shared | {"PROCESS": "admin", "BROKER_URLS": urls[0]}
         if self.plan.backend != "redis":
             await self._call("migrate")
         stack.callback(self._processes.stop)
@@ -78,7 +79,7 @@ class Scene:
         """Call a function of the Celery application in a process of its own, and return what it prints."""
         command = [environments.python(), "-c", f"import celery_site; celery_site.{function}()"]
         return await asyncio.to_thread(
-            subprocess.check_output, command, env=self._environment, text=True, timeout=HANG_S
+            subprocess.check_output, command, env=self.environment, text=True, timeout=HANG_S
         )
 
     async def _start_members(self) -> None:

@@ -28,6 +28,8 @@ NOTES: dict[str, dict[str, str]] = {
         "direct reply: * -> quoted": BROKEN,
         "send of * over a slow link: * -> stored": BROKEN,
         "test of *: * -> passed": BROKEN,
+        "runs of * revoked before a restart: 0 -> 1": "It ignored Celery's setting, which now gives 0.9.0's behaviour.",
+        "runs of a stamp that a reply has named: 0 -> 1": "It let a user revoke tasks who could send no command.",
     },
     NINTH: {
         "jobs of * under a tracer * ours: * -> *": TRACED,

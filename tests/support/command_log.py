@@ -71,6 +71,7 @@ from sybline.state_machine.commands import (
     HistoryGap,
     KeepExchange,
     LeaseMessages,
+    MarkEnding,
     MarkHeld,
     MergeJobRuns,
     Nack,
@@ -372,6 +373,8 @@ class CommandLog:
             return FreeUniqueKeys(caller, queue, ranges)
         if type(command) is Reject and not number and self._machine.version >= MarkHeld.since:
             return MarkHeld(caller, queue, tuple((each.position, LEASE_MS * 2) for each in ranges))
+        if type(command) is Nack and not number and self._machine.version >= MarkEnding.since:
+            return MarkEnding(caller, queue, ranges, is_unstarted=True, is_unstored=True)
         if kind is None or not number or self._machine.version < kind.since:
             return command
         return kind(*structs.astuple(command), f"Error: {number}")

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from celery import group
 from dramatiq.errors import ConnectionClosed
+from kombu import Connection, Queue
 from kombu.asynchronous import Hub
 from kombu.exceptions import OperationalError
 
@@ -194,6 +195,35 @@ async def test_send_timeout_also_ends_a_revocation() -> None:
             scene.app.control.revoke("id")
 
     await run_sender(program, addresses=1, send_timeout=0.5)
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize("reply", [False, True])
+async def test_command_passes_a_silent_member_and_is_stored_once(reply: bool) -> None:
+    def program(scene: Scene) -> None:
+        with Connection(url_of(scene.amqp)) as worker:
+            Queue(QUEUE, scene.app.control.mailbox.exchange)(worker).declare()
+        for hung_below in (0, math.inf):
+            scene.proxies[0].hung_below = hung_below
+            scene.app.control.broadcast("pool_grow", reply=reply, timeout=0.1)
+        assert (scene.stored, scene.proxies[1].accepted > 0) == (2, True)
+
+    await run_sender(program)
+
+
+@slow
+async def test_command_raises_during_an_alarm_unless_it_starts_a_worker(monkeypatch) -> None:
+    monkeypatch.setattr("sybline.celery.application.commands._CONFIRM_S", 1.5)
+
+    def program(scene: Scene) -> None:
+        scene.amqp.api.log.short = ALARM
+        with pytest.raises(OperationalError, match="disk is almost full"):
+            scene.app.control.broadcast("shutdown")
+        scene.app.control.broadcast("hello")
+        scene.amqp.api.log.short = None
+
+    await run_sender(program)
 
 
 def seconds_until_left(

@@ -10,7 +10,7 @@ from kombu.common import QoS
 from sybline.celery.application import consuming
 
 
-def test_running_task_keeps_its_slot(monkeypatch) -> None:
+def test_running_task_keeps_its_slot_until_it_ends(monkeypatch) -> None:
     own, foreign = Mock(hostname="one", message=None), Mock(hostname="two")
     monkeypatch.setattr(state, "active_requests", WeakSet([own, foreign]))
     consumer = Mock(hostname="one", pool=Mock(spec=prefork.TaskPool), prefetch_multiplier=1, qos=QoS(Mock(), 2))
@@ -20,3 +20,6 @@ def test_running_task_keeps_its_slot(monkeypatch) -> None:
     consuming.JobConnection(consumer).start(consumer)
     consumer.task_consumer.consume()
     assert consumer.link.set_slots.call_args.args[1] == 1
+    state.active_requests.discard(own)
+    consumer.timer.call_after.call_args.args[1]()
+    assert consumer.link.set_slots.call_args.args[1] == 2

@@ -17,6 +17,7 @@ app = Celery("site", broker=";".join(URLS), backend=BACKENDS[SCENE["backend"]])
 sybline.celery.setup(app)
 app.conf.update(
     task_default_queue="default",
+    imports=["outage_site"],
     beat_schedule={"tick": {"task": "celery_site.tick", "schedule": 2}},
     broker_transport_options={"send_timeout": DEADLINE_S} if DEADLINE_S else {},
 )

@@ -16,6 +16,7 @@ from django.conf import settings
 
 SCENE = json.loads(os.environ["SCENE"])
 PROCESS = os.environ["PROCESS"]
+os.environ["PGAPPNAME"] = PROCESS
 URLS = os.environ["BROKER_URLS"].split(";")
 DEADLINE_S = float(os.environ.get("DEADLINE_S", "0")) or None
 PARTS, PART_S, COUNTDOWN_S = 4, 0.3, 3

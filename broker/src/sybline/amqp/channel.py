@@ -31,6 +31,7 @@ from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import CAPABILITY_QUEUE, ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.jobs.endings import Ending
 from sybline.service.activity import ChannelInfo, ChannelMode
 from sybline.service.amqp_model import exchanges
 from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
@@ -306,6 +307,9 @@ class AmqpChannel:
             raise precondition_failed("error texts need all members to be upgraded")
         owner, position = self.consumers.tags.unacked[tag]
         owner.set_error_text(position, error)
+        for each in Ending:
+            if method.arguments.get(*each.names):
+                owner.consumer.note_ending(position, each)
         if not method.no_wait:
             self._client.send(self.number, methods.QueueDeclareOk(ERROR_QUEUE, 0, 0))
 

@@ -14,6 +14,7 @@ from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import GROUP_HEADER, split_around_header
 from sybline.delivery.rows import Row, Rows
+from sybline.jobs.revocations import STORED_AT_HEADER, is_revocation_stream
 from sybline.service.amqp_model.messages import (
     add_delivery_metadata,
     add_header,
@@ -69,6 +70,9 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         elif uses_leases:
             append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
         else:
+            if is_revocation_stream(owner.consumer.queue):  # It bounds the date in the record.
+                stored_ms = wall_time(client.context.api_context)(row.published_ms)
+                properties = add_header(properties, STORED_AT_HEADER, str(stored_ms // 1000))
             (before, after), size = split_around_offset_header(properties), row.size
             for at, tag in enumerate(numbers):
                 with_offset, body = before + (first + at).to_bytes(8) + after, row.bodies[at * size : (at + 1) * size]

@@ -11,8 +11,9 @@ from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import ORPHANS_QUEUE
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
+from sybline.jobs.orphans import CAUSE_HEADER
 from sybline.service.amqp_model.errors import FAILURES, precondition_failed
-from sybline.service.amqp_model.messages import delivered_properties
+from sybline.service.amqp_model.messages import add_header, delivered_properties
 from sybline.service.orphans import ClaimedOrphan, OrphanClaims
 from sybline.service.validation import check_queue_name
 
@@ -26,7 +27,7 @@ class OrphanPolls:
     def __init__(self, client: Client, channel: int, consumers: ChannelConsumers) -> None:
         self._client, self._channel, self._consumers = client, channel, consumers
         self._claims = OrphanClaims(client.context.api_context, client.context.gate, client.context.bodies)
-        self._done: dict[int, str] = {}  # The queues of the orphans to forget, by id.
+        self._done: dict[int, tuple[str, bool]] = {}  # By id: the queue, and whether the result is stored.
         self._is_busy = False
 
     def poll(self, method: methods.QueueDeclare) -> None:
@@ -37,7 +38,7 @@ class OrphanPolls:
                 raise precondition_failed(f"{ORPHANS_QUEUE} takes no arguments, or queue, a name, and done, an id")
             check_queue_name(queue, field="queue")
             if self._client.machine().has_orphan(self._client.login.queue_key(queue), position):
-                self._done[int(position)] = queue
+                self._done[int(position)] = queue, not method.arguments.get("released")
         if not self._is_busy:
             self._is_busy = True
             self._client.spawn(self._serve())
@@ -49,8 +50,10 @@ class OrphanPolls:
             await self._client.wire.writable.wait()
             call = self._client.new_call()
             while self._done:
-                position, queue = self._done.popitem()
-                await self._claims.finish(call, queue, position)
+                position, (queue, is_stored) = self._done.popitem()
+                await self._claims.finish(call, queue, position, is_stored=is_stored)
+                if not (is_stored or self._done):  # The next one would fail too.
+                    return
             queues = [each.consumer.queue for each in self._consumers.active.values()]
             if (orphan := await self._claims.claim(call, queues)) is not None and not self._consumers.is_stopped:
                 self._send(orphan)
@@ -66,5 +69,7 @@ class OrphanPolls:
         if self._consumers.is_resumable:  # Its worker may have lost only its connection, and still be running it.
             number = self._client.machine().queue_number(self._client.login.queue_key(orphan.queue))
             properties = add_receipt(properties, number, orphan.position, row)
+        if orphan.cause is not None:
+            properties = add_header(properties, CAUSE_HEADER, orphan.cause)
         append_message(chunks, self._channel, method, properties, row.bodies, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))

@@ -41,11 +41,11 @@ RESUME_QUEUE: Final = "amq.sybline.resume"
 RECEIPT_HEADER: Final = "x-sybline-receipt"  # Of a resumable delivery: `MESSAGE:DELIVERIES`, where MESSAGE is opaque.
 
 
-def error_arguments(delivery_tag: int, error: str) -> dict[str, object]:
+def error_arguments(delivery_tag: int, error: str, *flags: str) -> dict[str, object]:
     """Return the arguments with which to declare ERROR_QUEUE."""
-    return {"delivery-tag": delivery_tag, "error": error}
+    return {"delivery-tag": delivery_tag, "error": error} | dict.fromkeys(flags, True)
 
 
-def orphan_arguments(routing_key: str, reply_text: str) -> dict[str, object]:
-    """Return the arguments with which to declare ORPHANS_QUEUE, once the failure of a returned job is stored."""
-    return {"queue": routing_key, "done": int(reply_text)}
+def orphan_arguments(routing_key: str, reply_text: str, *, is_stored: bool = True) -> dict[str, object]:
+    """Return the arguments with which to declare ORPHANS_QUEUE, to end the claim of a returned job."""
+    return {"queue": routing_key, "done": int(reply_text)} | ({} if is_stored else {"released": True})

@@ -9,6 +9,7 @@ from kombu.exceptions import InconsistencyError
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
 from sybline.client.job_leases import Lease
+from sybline.jobs.endings import Ending, flags_of, with_ending
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
@@ -35,8 +36,8 @@ class BrokerLink(Protocol):
     def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
         """Limit the unacked tasks of all consumers of a channel, without waiting. Call this before they start."""
 
-    def set_error_text(self, message: Any, error: str) -> None:
-        """Set the error text for the ack or reject that follows, without waiting."""
+    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
+        """Set the error text and the ending for the ack or reject that follows, without waiting."""
 
     def is_last_attempt(self, message: Any) -> bool:
         """Return whether requeuing a message would dead-letter it."""
@@ -44,7 +45,7 @@ class BrokerLink(Protocol):
     def watch_orphans(self, consumer: Any, on_orphan: Callable[..., object]) -> Callable[[], None] | None:
         """Return a function that polls for the orphans of a kombu consumer without waiting, if the broker has any.
 
-        `on_orphan` gets a message, and a function to call once its failure is stored. Any thread may call it.
+        `on_orphan` gets a message, and a function that ends its claim and takes `is_stored`. Any thread may call it.
         """
 
     def is_redriven(self, message: Any) -> bool:
@@ -100,11 +101,12 @@ class AmqpLink:
         arguments = {"slots": count, "order": list(order)}
         channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, nowait=True, arguments=arguments)
 
-    def set_error_text(self, message: Any, error: str) -> None:
+    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
+        error = with_ending(error, ending)
         if (lease := lease_of(message)) is not None:  # Its verdict may take another connection.
             lease.error = error
             return
-        arguments = extensions.error_arguments(message.delivery_tag, error)
+        arguments = extensions.error_arguments(message.delivery_tag, error, *flags_of(error))
         message.channel.queue_declare(extensions.ERROR_QUEUE, passive=True, nowait=True, arguments=arguments)
 
     def is_last_attempt(self, message: Any) -> bool:
@@ -119,8 +121,8 @@ class AmqpLink:
         def on_return(error: Any, exchange: str, queue: str, message: Any) -> None:
             if exchange == extensions.ORPHANS_QUEUE:
                 message.delivery_info = {"exchange": "", "routing_key": queue}
-                done = extensions.orphan_arguments(queue, error.reply_text)
-                on_orphan(channel.message_to_python(message), partial(poll, arguments=done))
+                done = partial(extensions.orphan_arguments, queue, error.reply_text)
+                on_orphan(channel.message_to_python(message), lambda **how: poll(arguments=done(**how)))
             elif len(channel.events["basic_return"]) == 1:  # py-amqp raises a return that has no handler.
                 raise error
 

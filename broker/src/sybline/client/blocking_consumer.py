@@ -125,6 +125,9 @@ class BlockingMessage(Delivered):
         """
         self._loop.run(self._message.reply, body, headers, timeout=timeout)
 
+    def _reject_with_ending(self, *, error: str, wait: bool = False) -> None:
+        self._send_ack_or_nack(partial(self._message._settle, "rejected", error=error), wait, None)
+
     def _ack_as_failed(self, *, error: str, wait: bool = False) -> None:
         self._send_ack_or_nack(partial(self._message._ack_as_failed, error), wait, None)
 

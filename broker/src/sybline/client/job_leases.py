@@ -11,6 +11,7 @@ from time import monotonic
 from typing import Any, Final, Literal, TypeAlias
 
 from sybline.amqp_codec.extensions import RECEIPT_HEADER, RESUME_CAPABILITY
+from sybline.jobs.orphans import CAUSE_HEADER
 
 # "release" requeues a message that the worker has not started, without a failed attempt.
 Verdict: TypeAlias = Literal["ack", "requeue", "reject", "release"]
@@ -72,6 +73,8 @@ class WorkerLeases:
 
     def end_orphan(self, headers: Mapping[str, Any] | None, store_failure: Callable[[], bool]) -> bool:
         """Return whether an orphan has a result now. This worker stores no failure if it has run the job itself."""
+        if (headers or {}).get(CAUSE_HEADER):  # Its worker has rejected it, and could store no result.
+            return store_failure()
         message = _message_of((headers or {}).get(RECEIPT_HEADER, ""))
         with self._lock:
             own = self._open.get(message) or self._unconfirmed.get(message)

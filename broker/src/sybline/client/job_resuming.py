@@ -20,6 +20,7 @@ from sybline import limits
 from sybline.amqp_codec import extensions
 from sybline.client.job_failover import Send, SendTimeoutError
 from sybline.client.job_leases import LeaseChannel, Verdict, WorkerLeases
+from sybline.jobs.endings import flags_of
 from sybline.util.durations import to_seconds
 
 SILENCE_S: Final = 5.0  # The leases of a hung member have at least 11 s left, and a proxy may lead to it again.
@@ -251,7 +252,7 @@ class Resumer:
                 continue
             with Send(_CALL_S):
                 if error:
-                    connection.declare(extensions.ERROR_QUEUE, extensions.error_arguments(tag, error))
+                    connection.declare(extensions.ERROR_QUEUE, extensions.error_arguments(tag, error, *flags_of(error)))
                 connection.settle(tag, verdict)
         if self._verdicts:
             self._wake.set()

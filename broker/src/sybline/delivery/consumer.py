@@ -14,18 +14,20 @@ from typing import Final, NamedTuple
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
-from sybline.delivery.cutting import split_by_messages
+from sybline.delivery.cutting import Settling, split_by_messages
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.job_counter import NO_STARTS
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
+from sybline.jobs.endings import Ending
 from sybline.state_machine.commands import (
     Ack,
     Caller,
     CloseSession,
     LeaseMessages,
+    MarkEnding,
     Nack,
     PositionRange,
     Reject,
@@ -151,6 +153,7 @@ class Consumer:
         self._tag = 0
         self._acked: list[PositionRange] = []
         self._others: list[Nack | Reject] = []
+        self._endings: dict[int, Ending] = {}  # By id, until the message is acked or nacked.
         self._settlements: deque[_Settlement] = deque()
 
     @property
@@ -357,6 +360,25 @@ class Consumer:
         """Note why a job has not succeeded, right before its ack."""
         self._multiplexer.jobs.note_ack_error(self.key, self.holder.consumer, position, error)
 
+    def note_ending(self, position: int, ending: Ending) -> None:
+        """Note how an unacked job has ended, right before its ack or reject."""
+        machine = self._machine()
+        has_effect = ending is Ending.UNSTORED or getattr(
+            machine.lease_scheduling_info(self.key), "is_throttled", False
+        )
+        if has_effect and self.uses_leases and self._has_session and machine.version >= MarkEnding.since:
+            self._endings[position] = self._endings.get(position, Ending.USUAL) | ending
+
+    def _take_endings(self, commands: Sequence[Ack | Nack | Reject]) -> list[MarkEnding]:
+        """Return the marks that must precede these commands. So each delivery returns its tokens at most once."""
+        found: dict[tuple[bool, bool], list[PositionRange]] = {}
+        for command in commands:
+            for at in (at for each in command.ranges for at in range(each.position, each.position + each.count)):
+                if (ending := self._endings.pop(at, None)) and not isinstance(command, Nack):
+                    flags = Ending.UNSTARTED in ending, Ending.UNSTORED in ending and isinstance(command, Reject)
+                    found.setdefault(flags, []).append(PositionRange(at, 1))
+        return [MarkEnding(self.holder, self.queue, merge_ranges(ranges), *flags) for flags, ranges in found.items()]
+
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         """Ack, nack or reject messages.
 
@@ -397,13 +419,14 @@ class Consumer:
             is_final = self._machine().version >= Ack.fields_since["is_final"]
             commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, is_final))
         if commands:
-            weighed = [part for command in commands for part in self._split_commands(command)]
+            marks = self._take_endings(commands) if self._endings else ()
+            weighed = [part for command in (*marks, *commands) for part in self._split_commands(command)]
             settlement = _Settlement(self._tag, len(weighed), ranges)
             self._settlements.append(settlement)
             for command, weight in weighed:
                 self._submit(settlement, command, weight)
 
-    def _split_commands(self, command: Ack | Nack | Reject) -> list[tuple[Ack | Nack | Reject, int]]:
+    def _split_commands(self, command: Settling) -> list[tuple[Settling, int]]:
         """Split an ack or nack into commands of bounded cost, and return (command, extra batch weight) pairs."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
@@ -412,10 +435,10 @@ class Consumer:
             return [(command, held)]
         return [(each, BATCH_WEIGHT_MAX) for each in split_by_messages(command)]
 
-    def _submit(self, settlement: _Settlement, command: Ack | Nack | Reject, weight: int) -> None:
+    def _submit(self, settlement: _Settlement, command: Settling, weight: int) -> None:
         self._multiplexer.submit(command, partial(self._on_settled, settlement, command, weight), weight=weight)
 
-    def _on_settled(self, settlement: _Settlement, command: Ack | Nack | Reject, weight: int, outcome: Outcome) -> None:
+    def _on_settled(self, settlement: _Settlement, command: Settling, weight: int, outcome: Outcome) -> None:
         if isinstance(outcome, AckResult | Done):  # The latter is the reply to a Nack of undelivered messages.
             if type(outcome) is AckResult and outcome.failed:
                 self.too_late += sum(each.count for each in self._machine().without_deleted(self.key, outcome.failed))

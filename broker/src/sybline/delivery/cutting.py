@@ -2,11 +2,14 @@
 
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
+from typing import TypeAlias
 
 from msgspec import structs
 
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX
-from sybline.state_machine.commands import Ack, Nack, PositionRange, Reject
+from sybline.state_machine.commands import Ack, MarkEnding, Nack, PositionRange, Reject
+
+Settling: TypeAlias = Ack | Nack | Reject | MarkEnding
 
 
 def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[list[bytes]]:
@@ -39,7 +42,7 @@ def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     return pairwise([*(ordered[len(keys) * number // parts] for number in range(parts)), (1 << 64) - 1])
 
 
-def split_by_messages(command: Ack | Nack | Reject) -> Iterator[Ack | Nack | Reject]:
+def split_by_messages(command: Settling) -> Iterator[Settling]:
     """Split an ack, nack or reject into commands of at most BATCH_WEIGHT_MAX messages.
 
     Messages are counted rather than ranges, because one requested range may cover many stored ranges.

@@ -33,6 +33,7 @@ from sybline.state_machine.commands import (
     EnqueueMigrated,
     FreeUniqueKeys,
     LeaseMessages,
+    MarkEnding,
     MarkHeld,
     Nack,
     Reject,
@@ -172,6 +173,8 @@ class Multiplexer:
             return
         if type(command) is LeaseMessages:
             weight += command.amount
+        elif type(command) is MarkEnding:
+            weight += len(command.ranges)
         elif isinstance(command, _NAMES_MESSAGES):
             weight += len(command.ranges)
             if self.jobs.running and not isinstance(command, FreeUniqueKeys):

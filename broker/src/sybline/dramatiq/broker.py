@@ -15,6 +15,7 @@ from dramatiq import MessageProxy
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
+from dramatiq.middleware import SkipMessage
 from dramatiq.results import Results
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import (
@@ -53,6 +54,7 @@ from sybline.dramatiq.middleware import JobMiddleware
 from sybline.dramatiq.orphans import watch_orphans
 from sybline.dramatiq.resumable_consumer import ResumableConsumer
 from sybline.dramatiq.resuming import PikaResumingConnection, open_lease_channel
+from sybline.jobs.endings import Ending
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
@@ -235,10 +237,17 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         elif signal == "nack":
             self._free_key_before_result(args[0])
         elif signal == "worker_boot":
+            if not self.confirm_delivery:
+                log.warning("confirm_delivery is off, so a job can be lost without an error")
             for name in sorted(self._limits.by_queue.keys() - self.get_declared_queues()):
                 log.warning("SyblineBroker has limits for the queue %s, but no actor uses it", name)
         with _publishing(None):  # A hook may publish on the same channel, and must not take the job's number.
-            super().emit_before(signal, *args, **kwargs)
+            try:
+                super().emit_before(signal, *args, **kwargs)
+            except SkipMessage:  # It is too old, or a middleware has aborted it.
+                if signal == "process_message":
+                    args[0].sybline_ending = Ending.UNSTARTED
+                raise
 
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
         if signal == "enqueue" and (publish := _publish.get()) is not None:

@@ -15,6 +15,7 @@ from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
 from sybline.jobs import unknown_jobs
+from sybline.jobs.endings import Ending, flags_of, with_ending
 from sybline.jobs.frameworks import DRAMATIQ, field_of
 from sybline.jobs.options import without_key
 from sybline.jobs.pacing import CopyPacer
@@ -52,6 +53,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             try:
                 self.broker.get_actor(message.actor_name)
             except ActorNotFound as error:
+                message.sybline_ending = Ending.UNSTARTED
                 return None if self._postpone(message, error) else message
         return message
 
@@ -92,24 +94,29 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._copy_channel.basic_publish("", self.queue_name, body, properties, mandatory=True)
 
     def ack(self, message: Any) -> None:
+        self._explain(message, self._describe_error(message, is_ack=True))
         self._inner.ack(message)
 
     def nack(self, message: Any) -> None:
         self._nack(message, self._describe_error(message))
 
-    def _describe_error(self, message: Any) -> str:
-        has_text = self.broker.send_exceptions and message._exception is not None
-        return describe_error(message._exception) if has_text else ""
+    def _describe_error(self, message: Any, *, is_ack: bool = False) -> str:
+        has_text = self.broker.send_exceptions and message._exception is not None and not is_ack
+        ending = vars(message).get("sybline_ending", Ending.USUAL)
+        return with_ending(describe_error(message._exception) if has_text else "", ending)
 
     def _nack(self, message: Any, text: str) -> None:
+        self._explain(message, text)
+        self._inner.nack(message)
+
+    def _explain(self, message: Any, text: str) -> None:
         if text and message._tag in self.known_tags:
-            arguments = extensions.error_arguments(message._tag, text)
+            arguments = extensions.error_arguments(message._tag, text, *flags_of(text))
             declare = partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
             try:
                 self.connection.add_callback_threadsafe(declare)
             except AMQPConnectionError as error:
                 raise ConnectionClosed(error) from None
-        self._inner.nack(message)
 
     def requeue(self, messages: Any) -> None:
         self._inner.requeue(messages)

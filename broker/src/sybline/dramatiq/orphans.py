@@ -35,13 +35,11 @@ def watch_orphans(consumer: Any, leases: WorkerLeases) -> None:
             connection.call_later(orphans.POLL_S, poll)
 
     def on_return(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
-        store_failure = partial(_store_failure, broker, stores, body)
-        if (
-            method.exchange == ORPHANS_QUEUE
-            and leases.end_orphan(properties.headers, store_failure)
-            and channel.is_open
-        ):
-            declare(arguments=orphan_arguments(method.routing_key, method.reply_text))
+        if method.exchange != ORPHANS_QUEUE:
+            return
+        is_stored = leases.end_orphan(properties.headers, partial(_store_failure, broker, stores, body))
+        if (is_stored or orphans.CAUSE_HEADER in (properties.headers or {})) and channel.is_open:
+            declare(arguments=orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
 
     channel.add_on_return_callback(on_return)
     connection.call_later(orphans.POLL_S, poll)
@@ -58,7 +56,7 @@ def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
                 each.backend.get_result(message)  # The worker may have died between its result and its ack.
             except (ResultMissing, ResultFailure):
                 each.after_nack(broker, message)
-    except Exception:  # An error of the backend must not stop the consumer. The claim expires, and is tried again.
+    except Exception:  # An error of the backend must not stop the consumer. The orphan is offered again.
         log.exception("The failure of a message whose worker has died could not be stored")
         return False
     return True

@@ -1,6 +1,9 @@
-"""What the workers of all frameworks share about orphans: jobs whose worker died at their last attempt (ADR-0070)."""
+"""What the workers of all frameworks share about orphans: dead letters that still lack a result (ADR-0070)."""
 
 from typing import Final
 
 POLL_S: Final = 5.0
+# From state version 11 on, a claimed orphan has this header, and can be released. The value is empty if its worker has
+# died, and otherwise the error of the dead letter whose result that worker could not store.
+CAUSE_HEADER: Final = "x-sybline-unstored"
 ERROR_TEXT: Final = "its worker died, lost its connection or timed out at its last attempt"

@@ -9,7 +9,11 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.state_machine.commands import ClaimOrphan
-from sybline.state_machine.replies import Moved
+from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
+from sybline.state_machine.queues.peeking import PeekedMessage
+from sybline.state_machine.replies import Delivery, Moved
+from sybline.state_machine.versions import JOB_ENDINGS
+from sybline.util.error_texts import split_error
 
 
 class ClaimedOrphan(NamedTuple):
@@ -18,6 +22,7 @@ class ClaimedOrphan(NamedTuple):
     queue: str
     position: int
     row: Row
+    cause: str | None  # See `CAUSE_HEADER`. It is None before state version 11.
 
 
 class OrphanClaims:
@@ -32,13 +37,25 @@ class OrphanClaims:
         for name in queues:
             if (found := context.machine().find_orphan(call.caller.queue_key(name), context.log.now_ms())) is None:
                 continue
-            position, target, delivery = found
+            position, target, letter = found
             if await self._gate.execute(call, ClaimOrphan(call.caller, name, position, is_done=False)) == Moved(1):
+                delivery = Delivery(letter.position, 1, letter.size_bytes, 0, 0)
                 read = self._bodies.read(target, [delivery], within_s=call.remaining_s())
                 if rows := [row async for each in read for row in each.rows]:
-                    return ClaimedOrphan(name, position, rows[0])
+                    return ClaimedOrphan(name, position, rows[0], _read_cause(letter) if self._can_release else None)
         return None
 
-    async def finish(self, call: Call, queue: str, position: int) -> None:
-        """Forget an orphan whose failure is stored."""
-        await self._gate.execute(call, ClaimOrphan(call.caller, queue, position, is_done=True))
+    async def finish(self, call: Call, queue: str, position: int, *, is_stored: bool = True) -> None:
+        """Forget an orphan whose failure is stored, or have it offered again."""
+        if is_stored or self._can_release:
+            command = ClaimOrphan(call.caller, queue, position, is_done=True, is_released=not is_stored)
+            await self._gate.execute(call, command)
+
+    @property
+    def _can_release(self) -> bool:
+        return self._api_context.machine().version >= JOB_ENDINGS
+
+
+def _read_cause(letter: PeekedMessage) -> str:
+    is_rejected = letter.dead_letter_info is not None and letter.dead_letter_info.reason == DISCARDED
+    return (split_error(letter.error)[0] or "No details") if is_rejected else ""

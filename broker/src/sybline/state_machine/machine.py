@@ -22,7 +22,7 @@ from sybline.state_machine.queues import additions, flow_changes, lost_messages,
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
-from sybline.state_machine.queues.leases import acks, held_jobs, renewal, subscriptions
+from sybline.state_machine.queues.leases import acks, endings, held_jobs, renewal, subscriptions
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.routing import exchange_admin
@@ -143,6 +143,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Reject: acks.decide_reject,
     commands.NackWithError: acks.decide_nack,
     commands.RejectWithError: acks.decide_reject,
+    commands.MarkEnding: endings.decide_mark_ending,
     commands.MarkHeld: held_jobs.decide_mark_held,
     commands.FreeUniqueKeys: acks.decide_free_unique_keys,
     commands.Tick: expiry.decide_tick,

@@ -1009,20 +1009,24 @@ class FreeKeyResponse(_message.Message):
     def __init__(self, was_taken: _Optional[bool] = ...) -> None: ...
 
 class ClaimOrphanRequest(_message.Message):
-    __slots__ = ("name", "done_id")
+    __slots__ = ("name", "done_id", "released_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DONE_ID_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     done_id: int
-    def __init__(self, name: _Optional[str] = ..., done_id: _Optional[int] = ...) -> None: ...
+    released_id: int
+    def __init__(self, name: _Optional[str] = ..., done_id: _Optional[int] = ..., released_id: _Optional[int] = ...) -> None: ...
 
 class ClaimOrphanResponse(_message.Message):
-    __slots__ = ("id", "body")
+    __slots__ = ("id", "body", "unstored")
     ID_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
+    UNSTORED_FIELD_NUMBER: _ClassVar[int]
     id: int
     body: bytes
-    def __init__(self, id: _Optional[int] = ..., body: _Optional[bytes] = ...) -> None: ...
+    unstored: str
+    def __init__(self, id: _Optional[int] = ..., body: _Optional[bytes] = ..., unstored: _Optional[str] = ...) -> None: ...
 
 class RedriveMatchingRequest(_message.Message):
     __slots__ = ("name", "filter", "cursor", "count", "target")

@@ -118,7 +118,7 @@ class PublishRefusal(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription", "priority", "stream", "resume", "consumer_timeout_ms", "return_errors", "reject_errors", "done_errors", "slots")
+    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription", "priority", "stream", "resume", "consumer_timeout_ms", "return_errors", "reject_errors", "done_errors", "slots", "unstarted_ids", "unstored_ids")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -137,6 +137,8 @@ class ConsumeRequest(_message.Message):
     REJECT_ERRORS_FIELD_NUMBER: _ClassVar[int]
     DONE_ERRORS_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
+    UNSTARTED_IDS_FIELD_NUMBER: _ClassVar[int]
+    UNSTORED_IDS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     credit: int
     done: MessageRanges
@@ -155,7 +157,9 @@ class ConsumeRequest(_message.Message):
     reject_errors: _containers.RepeatedScalarFieldContainer[str]
     done_errors: _containers.RepeatedScalarFieldContainer[str]
     slots: Slots
-    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ..., priority: _Optional[int] = ..., stream: _Optional[_Union[StreamOptions, _Mapping]] = ..., resume: _Optional[_Union[Resume, _Mapping]] = ..., consumer_timeout_ms: _Optional[int] = ..., return_errors: _Optional[_Iterable[str]] = ..., reject_errors: _Optional[_Iterable[str]] = ..., done_errors: _Optional[_Iterable[str]] = ..., slots: _Optional[_Union[Slots, _Mapping]] = ...) -> None: ...
+    unstarted_ids: _containers.RepeatedScalarFieldContainer[int]
+    unstored_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ..., priority: _Optional[int] = ..., stream: _Optional[_Union[StreamOptions, _Mapping]] = ..., resume: _Optional[_Union[Resume, _Mapping]] = ..., consumer_timeout_ms: _Optional[int] = ..., return_errors: _Optional[_Iterable[str]] = ..., reject_errors: _Optional[_Iterable[str]] = ..., done_errors: _Optional[_Iterable[str]] = ..., slots: _Optional[_Union[Slots, _Mapping]] = ..., unstarted_ids: _Optional[_Iterable[int]] = ..., unstored_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Slots(_message.Message):
     __slots__ = ("name", "revision", "count", "order", "withheld")

@@ -6,6 +6,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.queues import orphans
 from sybline.state_machine.replies import Rejected
 from tests.broker.state_machine.releases.script import ReplicatedScript
+from tests.support.replicas import ranges_of
 
 
 def with_jobs(count=1, attempts=1, **options):
@@ -68,6 +69,32 @@ def test_parked_orphan_is_offered_once_it_has_moved():
     log.queue("failed")
     log.tick(1_000)
     assert claim(log, job)
+
+
+def reject_as_unstored(log):
+    ranges = ranges_of(log.fetch(log.root, "q"))
+    log.do(c.MarkEnding(log.session("another worker"), "q", ranges, is_unstarted=False, is_unstored=True))
+    assert not log.machine.has_orphan("q", ranges[0].position)
+    log.do(c.MarkEnding(log.root, "q", ranges, is_unstarted=False, is_unstored=True))
+    log.do(c.RejectWithError(log.root, "q", ranges, "KeyError"))
+
+
+def test_released_claims_outlast_any_outage_of_the_result_backend():
+    log, job = with_jobs(attempts=5)
+    reject_as_unstored(log)
+    for _ in range(20):
+        assert claim(log, job)
+        log.do(c.ClaimOrphan(log.root, "q", job, is_done=True, is_released=True))
+        log.now_ms += 15_000
+    assert log.machine.find_orphan("q", log.now_ms)[2].error == "KeyError"
+
+
+def test_jobs_without_results_have_a_higher_limit(monkeypatch):
+    monkeypatch.setattr(orphans, "ORPHANS_MAX", 1)
+    monkeypatch.setattr(orphans, "UNSTORED_MAX", 2)
+    log, *jobs = with_jobs(3)
+    reject_as_unstored(log)
+    assert [claim(log, each) for each in jobs] == [0, 1, 1]
 
 
 def test_queue_keeps_the_newest_orphans(monkeypatch):

@@ -16,3 +16,10 @@ def suspects_keep_their_limit_after_others_were_acked(log):
     log.settle(log.root, "q", log.fetch(log.root, "q"))
     assert len(log.fetch(log.root, "q")) == 1
     assert log.fetch(log.root, "q") == []
+
+
+@before("GUARDED_REVOCATIONS")
+def whoever_may_reply_may_store_a_revocation(log):
+    log.queue("q", key := "reply.celery.pidbox/revoked")
+    log.send(key, by=log.role("ann", ("SubmitBatchedMessages", (key,))))
+    assert len(log.ids("q")) == 1

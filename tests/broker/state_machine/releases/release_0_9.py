@@ -28,6 +28,19 @@ def suspect_restricts_its_worker_for_as_long_as_it_is_unacked(log):
     assert log.fetch(log.root, "q") == []
 
 
+@upgrading_to("HELD_JOBS")
+def upgrade_acquits_all_suspects(log):
+    log.queue("q", dlq=True)
+    log.publish("q", 2)
+    for name in "ab":
+        worker = log.session(name)
+        log.fetch(worker, "q")
+        log.fetch(worker, "q")
+        log.do(c.CloseSession(worker, is_broken=True))
+    log.do(c.RaiseVersion(10))
+    assert len(log.fetch(log.root, "q") + log.fetch(log.root, "q")) == 2
+
+
 @before("MEMBER_LOSSES")
 def death_of_a_member_fails_the_only_message_of_a_worker(log):
     log.queue("q", attempts=1, dlq=True)

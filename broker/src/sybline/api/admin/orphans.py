@@ -21,6 +21,9 @@ class OrphanMethods:
         await self._gate.authorize_operation(call, Consume(request.name), (request.name,))
         if request.done_id:
             await self._claims.finish(call, request.name, request.done_id)
-        if (orphan := await self._claims.claim(call, (request.name,))) is None:
+        if request.released_id:
+            await self._claims.finish(call, request.name, request.released_id, is_stored=False)
+        if request.released_id or (orphan := await self._claims.claim(call, (request.name,))) is None:
             return pb.ClaimOrphanResponse().SerializeToString()
-        return pb.ClaimOrphanResponse(id=orphan.position, body=bytes(orphan.row.bodies)).SerializeToString()
+        response = pb.ClaimOrphanResponse(id=orphan.position, body=bytes(orphan.row.bodies), unstored=orphan.cause)
+        return response.SerializeToString()

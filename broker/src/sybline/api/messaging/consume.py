@@ -20,6 +20,7 @@ from sybline.api.messaging.consume_request import (
     check_slots,
     encode_session_id,
     note_ack_errors,
+    note_endings,
     parse_request,
     read_nacks_and_rejects,
     read_ranges,
@@ -280,6 +281,8 @@ class ConsumeStream:
             self._set_slots(request.slots)
         if request.done_errors:
             note_ack_errors(request, consumer, self._api_context.machine())
+        if request.unstarted_ids or request.unstored_ids:
+            note_endings(request, consumer, [*done, *(each for command in others for each in command.ranges)])
         if messages:
             self._last_with_acks = self._requests
             consumer.settle(self._requests, done, others)

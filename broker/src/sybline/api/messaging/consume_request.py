@@ -12,6 +12,7 @@ from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.resumption import ConsumerResumeState, NackedStreamMessage
+from sybline.jobs.endings import Ending
 from sybline.service.validation import check_known_fields, check_queue_order, invalid
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Nack, NackWithError, PositionRange, Reject, RejectWithError
@@ -60,6 +61,16 @@ def note_ack_errors(request: pb.ConsumeRequest, consumer: Consumer, state: State
     for each in read_ranges(request.done, consumer.uses_leases):
         for position in range(each.position, each.position + each.count):
             consumer.note_ack_error(position, errors[each.position])
+
+
+def note_endings(request: pb.ConsumeRequest, consumer: Consumer, settled: Sequence[PositionRange]) -> None:
+    """Pass on how the jobs of a request have ended. The caller has bounded the number of messages in `settled`."""
+    named = {at for each in settled for at in range(each.position, each.position + each.count)}
+    for field, ending in (("unstarted_ids", Ending.UNSTARTED), ("unstored_ids", Ending.UNSTORED)):
+        for position in getattr(request, field):
+            if position not in named:
+                raise invalid(field, "the request neither acks nor rejects the message {}", position)
+            consumer.note_ending(position, ending)
 
 
 def _parse_errors(ranges: pb.MessageRanges, errors: Sequence[str], field: str, state: StateReads) -> dict[int, str]:

@@ -3,11 +3,12 @@
 from typing import Any
 
 from sybline.celery.application.chords import ChordCounting
+from sybline.celery.application.result_guards import ResultGuard
 from sybline.celery.application.result_keys import KeyFreeing, has_key
 from sybline.celery.mixins import extend
 
 
-class JobBackend(KeyFreeing, ChordCounting):
+class JobBackend(ResultGuard, KeyFreeing, ChordCounting):
     """What a worker needs of a result backend."""
 
 

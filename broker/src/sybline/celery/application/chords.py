@@ -45,6 +45,11 @@ def _is_guarded(backend: Any) -> bool:
     return any(_is_from(backend, each) for each in _GUARDED)
 
 
+def counts_each_run(backend: Any) -> bool:
+    """Return whether a backend counts the parts of a chord without a guard, as Memcached does."""
+    return getattr(backend, "implements_incr", False) is True and not _is_guarded(backend)
+
+
 def _has_greenlets() -> bool:
     return detect_environment() in ("gevent", "eventlet")
 

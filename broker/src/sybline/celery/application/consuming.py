@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from celery import bootsteps
+from celery.backends.base import Backend
 from celery.concurrency import solo
 from celery.exceptions import NotRegistered
 from kombu.common import ignore_errors
@@ -13,15 +14,17 @@ from kombu.message import Message
 
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
+from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.background import BackgroundCalls
-from sybline.celery.application.given_up import fail_message
+from sybline.celery.application.given_up import REVOKED_TEXT, SUCCEEDED_TEXT, fail_message
 from sybline.celery.application.job_queues import JobQueues, is_temporary
 from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.application.resuming import ResumingConsumer
 from sybline.celery.application.slots import Slots, reduces_prefetch
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, link_of
-from sybline.celery.mixins import with_mixin
+from sybline.celery.mixins import extend, with_mixin
+from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
 
 log = logging.getLogger(__name__)
@@ -141,6 +144,8 @@ class JobConsumer(ResumingConsumer):
     def update_strategies(self) -> None:
         for task in self.app.tasks.values():
             task.Request = with_mixin(task.Request, JobRequest)
+            if isinstance(task.backend, Backend):  # It may be the task's own.
+                extend(task.backend, JobBackend)
         self._inherited.update_strategies()
 
     # --- acks ---
@@ -160,15 +165,18 @@ class JobConsumer(ResumingConsumer):
     def sends_exceptions(self) -> bool:
         return bool(self.conninfo.transport_options.get("send_exceptions", True))
 
-    def set_error_text(self, message: Any, error: str) -> None:
+    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Set the error text of the reject that follows, which also reports a lost connection."""
-        if self.link is not None and self.sends_exceptions:
-            ignore_errors(self, self.link.set_error_text, message, error)
+        is_own = Ending.UNSTORED in ending and error.startswith((REVOKED_TEXT, SUCCEEDED_TEXT))  # An orphan needs it.
+        if self.link is not None and (self.sends_exceptions or ending):
+            error = error if self.sends_exceptions or is_own else ""
+            ignore_errors(self, self.link.set_error_text, message, error, ending)
 
-    def mark_failed(self, message: Any, error: str) -> None:
+    def mark_failed(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Have the job history record the ack that follows as a failure."""
         if self.link is not None:
-            ignore_errors(self, self.link.set_error_text, message, error if self.sends_exceptions else "No details")
+            error = error if self.sends_exceptions else "No details"
+            ignore_errors(self, self.link.set_error_text, message, error, ending)
 
     # --- prefetch ---
     @property
@@ -189,21 +197,23 @@ class JobConsumer(ResumingConsumer):
     # --- messages that cannot run ---
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
         def fail() -> None:
-            self.set_error_text(message, error)
-            fail_message(self.app, message, NotRegistered(*exc.args))
-            self._inherited.on_unknown_task(body, message, exc)
+            self.set_error_text(message, error, fail_message(self.app, message, NotRegistered(*exc.args)))
+            try:
+                self._inherited.on_unknown_task(body, message, exc)
+            except Exception:  # Celery stores the failure once more, after its reject.
+                if not message.acknowledged:
+                    raise
+                log.exception("The result backend has failed for an unknown task")
 
         error = describe_error(f"NotRegistered: {exc}")
         self.unknown_tasks.postpone(message, error, fail)
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
-        self.set_error_text(message, describe_error(exc))
-        fail_message(self.app, message, exc)
+        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
         self._inherited.on_invalid_task(body, message, exc)
 
     def on_decode_error(self, message: Any, exc: Exception) -> None:
-        self.set_error_text(message, describe_error(exc))
-        fail_message(self.app, message, exc)
+        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
         self._inherited.on_decode_error(_Undecodable(message), exc)
 
 

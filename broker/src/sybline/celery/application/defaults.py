@@ -6,6 +6,9 @@ from typing import Any, Final
 from celery import Task
 from celery.utils.imports import symbol_by_name
 
+from sybline.celery.application.chords import counts_each_run
+from sybline.celery.revocations.sending import signs_messages
+
 
 class Default(int):
     """A number or truth value that the application has not chosen. Celery copies it to tasks and workers as it is."""
@@ -63,6 +66,8 @@ def list_voided_guarantees(worker: Any) -> Iterator[str]:
         yield "confirm_publish is off, so a task can be lost without an error"
     if worker.prefetch_multiplier != 1:
         yield "worker_prefetch_multiplier is not 1, so prefetched tasks start despite a pause or a rate limit"
+    yield from _list_voided_by_settings(worker.app)
+    yield from _list_voided_by_queues(worker.app)
     names: dict[str, list[str]] = {}
     for name, task in sorted(worker.app.tasks.items()):
         if not name.startswith("celery."):
@@ -71,6 +76,31 @@ def list_voided_guarantees(worker: Any) -> Iterator[str]:
     for text, tasks in names.items():
         others = f" and {len(tasks) - _NAMED_TASKS_MAX} more" if len(tasks) > _NAMED_TASKS_MAX else ""
         yield f"{text} ({', '.join(tasks[:_NAMED_TASKS_MAX])}{others})"
+
+
+def _list_voided_by_settings(app: Any) -> Iterator[str]:
+    conf = app.conf
+    if signs_messages(app):
+        yield "messages are signed, so no revocation is stored, and a worker that starts later runs the revoked task"
+    if not conf.worker_enable_remote_control:
+        yield "worker_enable_remote_control is off, so this worker runs revoked tasks"
+    if not conf.task_publish_retry:
+        yield "task_publish_retry is off, so a call raises if its member fails, and may still be stored"
+    if not conf.broker_connection_retry:
+        yield "broker_connection_retry is off, so this worker exits if its member fails"
+    if conf.task_protocol == 1:
+        yield "task_protocol is 1, so a task that is given up may stay PENDING"
+    if counts_each_run(app.backend):
+        yield "the result backend counts each run of a chord's part, so the body may start early or twice"
+
+
+def _list_voided_by_queues(app: Any) -> Iterator[str]:
+    queues = app.amqp.queues
+    if names := [name for name, each in queues.consume_from.items() if each.auto_delete or each.exclusive]:
+        yield f"auto-delete and exclusive queues keep no dead letters or revocations ({', '.join(names)})"
+    names = [name for name, each in queues.items() if each.exchange is not None and each.exchange.type == "topic"]
+    if names and app.connection_for_write().transport.driver_name == "sybline":
+        yield f"over sybline://, a retried call can store a task twice behind a topic exchange ({', '.join(names)})"
 
 
 def _list_voided_by_task(task: Any) -> Iterator[str]:

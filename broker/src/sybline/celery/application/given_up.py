@@ -1,38 +1,45 @@
 """Stores the failure of a task that becomes a dead letter, where Celery would leave its result pending."""
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from celery import signals, states
 from celery.app.task import Context
 from celery.backends.base import DisabledBackend
-from celery.exceptions import NotRegistered, WorkerLostError
+from celery.exceptions import BackendStoreError, WorkerLostError
 from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.application.chords import count_lost_part
+from sybline.celery.application.result_guards import renew_django_connections
 from sybline.celery.envelope import MALFORMED
 from sybline.jobs import orphans
+from sybline.jobs.endings import Ending
 
+# The errors of dead letters by which an orphan's ending is recognized.
+REVOKED_TEXT: Final = "TaskRevokedError: "
+SUCCEEDED_TEXT: Final = "the task has succeeded, but the result backend could not store its result"
 _DEPENDENTS: Final = ("chord", "chain", "errbacks")
 log = logging.getLogger(__name__)
 
 
 def stays_pending(request: Any, queue: str) -> bool:
     """Return whether a rejected task has stored no state of its own, and will not return for a retry."""
+    has_letters = False
     try:
-        if not _has_dead_letter_queue(request.app, queue):
-            return False
-        return _read_result(request.task.backend, request.id)["status"] in states.UNREADY_STATES
+        has_letters = _has_dead_letter_queue(request.app, queue)
+        return has_letters and _read_result(request.task.backend, request.id)["status"] in states.UNREADY_STATES
     except Exception:  # An error of the backend or the broker must not keep the message from its reject.
-        log.exception("The failure of the task %s could not be stored", request.id)
-        return False
+        log.exception("The state of the rejected task %s could not be read", request.id)
+        return has_letters
 
 
 def _read_result(backend: Any, task_id: str) -> Any:
+    renew_django_connections()
     read = getattr(backend, "_get_task_meta_for", None)  # `rpc://` has none.
     return {"status": states.PENDING} if read is None or isinstance(backend, DisabledBackend) else read(task_id)
 
@@ -50,45 +57,44 @@ def _has_dead_letter_queue(app: Any, queue: str) -> bool:
     return bool(found)
 
 
-def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:
-    """Report a task that has run as failed, as Celery does when its process is lost."""
+def fail_request(request: Any, error: BaseException, exc_info: Any) -> bool:
+    """Report a task that has run as failed, as Celery does when its process is lost. Return whether that is stored."""
     context = Context(request.request_dict, **_read_dependents(request.message))
-    _store_failure(request.task.backend, context, error, exc_info.traceback, store_result=request.store_errors)
+    context.properties = dict(context.properties)  # `ResultGuard` would hide an error.
+    is_stored = _store_failure(request.task.backend, context, error, exc_info.traceback, request.store_errors)
     details = {"args": request.args, "kwargs": request.kwargs, "traceback": exc_info.traceback, "einfo": exc_info}
     signals.task_failure.send(sender=request.task, task_id=request.id, exception=error, **details)
     request.send_event("task-failed", exception=repr(error), traceback=exc_info.traceback)
+    return is_stored
 
 
-def fail_message(app: Any, message: Any, error: Exception) -> None:
+def fail_message(app: Any, message: Any, error: Exception) -> Ending:
     """Store the failure of a task that cannot run, and pass it on to its chain, its chord and its error callbacks."""
     if (context := _read_context(message)) is None:
-        return
-    if isinstance(error, NotRegistered) and not _read_dependents(message):  # Celery stores the task's own result.
-        return
-    backend = app.tasks.get(context.task, app).backend
-    _store_failure(backend, context, error, None, store_result=not context.ignore_result)
+        return Ending.UNSTARTED
+    is_stored = _store_failure(
+        app.tasks.get(context.task, app).backend, context, error, None, not context.ignore_result
+    )
+    return Ending.UNSTARTED if is_stored else Ending.UNSTARTED | Ending.UNSTORED
 
 
 def end_orphan(app: Any, message: Any) -> bool:
-    """End a task whose worker died at its last attempt. Return False if that must be tried again."""
+    """End a task whose worker has died, or could not store its result. Return False if that must be tried again."""
     if (has_succeeded := pass_on_success(app, message)) is not False:
         return has_succeeded is not None
-    log.error("The task %s has failed: %s", (message.headers or {}).get("id"), orphans.ERROR_TEXT)
+    cause = str((message.headers or {}).get(orphans.CAUSE_HEADER, ""))
+    log.error("The task %s has failed: %s", (message.headers or {}).get("id"), cause or orphans.ERROR_TEXT)
     if (context := _read_context(message)) is None:
         return True
-    backend, error = app.tasks.get(context.task, app).backend, WorkerLostError(orphans.ERROR_TEXT)
-    try:
-        has_result = not context.ignore_result
-        backend.mark_as_failure(context.id, error, request=context, store_result=has_result, call_errbacks=False)
-    except Exception:  # An error of the backend must not stop the worker.
-        log.exception("The failure of the task %s could not be stored", context.id)
-        return False
-    try:
-        if context.errbacks:
-            backend._call_task_errbacks(context, error, None)
-    except Exception:  # The application's error must neither stop the worker nor repeat the earlier callbacks.
-        log.exception("An error callback of the task %s has failed", context.id)
-    return True
+    backend, has_result = app.tasks.get(context.task, app).backend, not context.ignore_result
+    if cause.startswith(REVOKED_TEXT):
+        reason = cause.removeprefix(REVOKED_TEXT)
+        return _try_storing(context, partial(backend.mark_as_revoked, context.id, reason, context, has_result))
+    if cause == SUCCEEDED_TEXT:  # Celery has sent the next link.
+        context.chain = None
+    text = cause if cause == SUCCEEDED_TEXT else f"the result backend could not store the task's error: {cause}"
+    error = BackendStoreError(text) if cause else WorkerLostError(orphans.ERROR_TEXT)
+    return _store_failure(backend, context, error, None, has_result)
 
 
 def pass_on_success(app: Any, message: Any) -> bool | None:
@@ -125,8 +131,24 @@ def _read_dependents(message: Any) -> dict[str, Any]:
     return {}
 
 
-def _store_failure(backend: Any, context: Any, error: BaseException, frames: str | None, *, store_result: bool) -> None:
+def _store_failure(backend: Any, context: Any, error: BaseException, frames: str | None, has_result: bool) -> bool:
+    """Return whether a failure is stored. Only then are the error callbacks called, so that they run once."""
+    options = {"request": context, "store_result": has_result, "call_errbacks": False}
+    if not _try_storing(context, partial(backend.mark_as_failure, context.id, error, frames, **options)):
+        return False
     try:
-        backend.mark_as_failure(context.id, error, frames, request=context, store_result=store_result)
-    except Exception:  # An error of the backend or of a callback must neither stop the worker nor keep the message.
+        if context.errbacks:
+            backend._call_task_errbacks(context, error, frames)
+    except Exception:  # The application's error must neither stop the worker nor repeat the earlier callbacks.
+        log.exception("An error callback of the task %s has failed", context.id)
+    return True
+
+
+def _try_storing(context: Any, store: Callable[[], object]) -> bool:
+    try:
+        renew_django_connections()
+        store()
+    except Exception:  # An error of the backend must neither stop the worker nor keep the message.
         log.exception("The failure of the task %s could not be stored", context.id)
+        return False
+    return True

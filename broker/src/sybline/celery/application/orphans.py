@@ -25,11 +25,13 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
         self.stop(consumer)
         tasks = consumer.task_consumer
 
-        def end(message: Any, on_done: Callable[[], None]) -> None:
+        def end(message: Any, on_done: Callable[..., None]) -> None:
             message.accept = tasks.accept
             store_failure = partial(end_orphan, consumer.app, message)
             if consumer.resumer.leases.end_orphan(message.headers, store_failure):
                 send(on_done)
+            elif orphans.CAUSE_HEADER in message.headers:
+                send(partial(on_done, is_stored=False))
 
         def send(operation: Callable[[], None]) -> None:
             consumer.acks.submit(ignore_errors, consumer, operation)

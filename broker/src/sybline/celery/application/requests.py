@@ -16,12 +16,13 @@ from celery.worker import state
 
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
-from sybline.celery.application import given_up, result_keys
+from sybline.celery.application import given_up, result_guards, result_keys
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.exception_chains import chain_of
 from sybline.celery.links import lease_of
 from sybline.celery.mixins import Extension
+from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
 
 _LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
@@ -37,6 +38,7 @@ class JobRequest(Extension):
     _is_ack_due = False
     _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
     _postponed: tuple[Callable[[], object], ...] = ()  # The handlers that wait for the unique key to be freed.
+    is_unstored = False  # The result backend has failed at its end.
     id: str
     task: Any
     message: Any
@@ -56,6 +58,7 @@ class JobRequest(Extension):
             lease.job = self
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
+        result_guards.guard(self)
 
     @property
     def has_begun(self) -> bool:
@@ -64,10 +67,10 @@ class JobRequest(Extension):
 
     def revoked(self) -> Any:
         if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():
-            with self._holding_ack(f"TaskRevokedError: the {kind} task expired at {self.expires.isoformat()}"):
+            with self._holding_ack(f"{given_up.REVOKED_TEXT}the {kind} task expired at {self.expires.isoformat()}"):
                 return self._inherited.revoked()
         # The copies of a broadcast share their id, and a revocation may be meant for one worker.
-        if self._job_queue and self.id not in state.revoked and self._job_consumer.revocations.covers(self):
+        if self._job_queue and self._job_consumer.revocations.covers(self) and self.id not in state.revoked:
             state.revoked.add(self.id)
             try:
                 return self._inherited.revoked()
@@ -106,7 +109,7 @@ class JobRequest(Extension):
         return self._after_key(partial(self._end_as_revoked, reason, *values, **options))
 
     def _end_as_revoked(self, reason: str, *values: Any, **options: Any) -> Any:
-        with self._explaining_ack(f"TaskRevokedError: {reason}"):
+        with self._explaining_ack(f"{given_up.REVOKED_TEXT}{reason}"):
             return self._inherited._announce_revoked(reason, *values, **options)
 
     def on_timeout(self, soft: bool, timeout: float) -> Any:
@@ -139,7 +142,7 @@ class JobRequest(Extension):
         return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
 
     def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
-        throws = self.task.throws or ()  # Celery also takes one class, or None.
+        throws = (options.get("return_ok") and self.task.throws) or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
             text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info)
@@ -150,12 +153,14 @@ class JobRequest(Extension):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
                 self.reject(requeue=False)
             if isinstance(error, Reject) and self._ends_without_result(error):
-                given_up.fail_request(self, error, exc_info)
+                self.is_unstored = not given_up.fail_request(self, error, exc_info)
             if isinstance(error, _LOST):
                 has_failed = self._on_process_lost(exc_info, *values, **options)
             else:
                 self._inherited.on_failure(exc_info, *values, **options)
                 has_failed = True
+            if self.is_unstored and ", in mark_as_done\n" in chain_of(exc_info):
+                self._error_text = given_up.SUCCEEDED_TEXT
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
                 self._send_ack(self._error_text if has_failed else "")
         return None
@@ -184,7 +189,7 @@ class JobRequest(Extension):
             stack.callback(signals.task_failure.disconnect, on_task_failure)
             self._inherited.on_failure(*values, **options)
         if self._is_ack_due and self.id not in failed and self._inherited.chord:  # No later run will count this part.
-            given_up.pass_on_success(self.task.app, self.message)
+            self.is_unstored = given_up.pass_on_success(self.task.app, self.message) is None
         return self.id in failed
 
     @contextmanager
@@ -214,9 +219,17 @@ class JobRequest(Extension):
             self._send_ack(self._ack_error)
 
     def _send_ack(self, error_text: str) -> None:
+        if self.is_unstored and self._job_queue:  # Only a dead letter can be an orphan.
+            self._send_reject(error_text, requeue=False)
+            return
         if error_text and self._job_queue and not self.acknowledged:
-            self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text)
+            self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text, self._ending)
         self._inherited.acknowledge()
+
+    @property
+    def _ending(self) -> Ending:
+        ending = Ending.USUAL if self.time_start else Ending.UNSTARTED
+        return ending | Ending.UNSTORED if self.is_unstored else ending
 
     def send_event(self, type: str, **fields: Any) -> Any:  # noqa: A002 - Celery's name
         if type == "task-rejected" and self._is_ack_due:  # It stands for an ack, and a monitor has counted the failure.
@@ -224,8 +237,11 @@ class JobRequest(Extension):
         return self._inherited.send_event(type, **fields)
 
     def reject(self, requeue: bool = False) -> None:
-        if self._error_text and not self.acknowledged:
-            self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, self._error_text)
+        self._send_reject(self._error_text, requeue=requeue and not (self.is_unstored and self._job_queue))
+
+    def _send_reject(self, error_text: str, *, requeue: bool) -> None:
+        if (error_text or self.is_unstored) and not self.acknowledged:
+            self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, error_text, self._ending)
         self._inherited.reject(requeue=requeue)
 
 

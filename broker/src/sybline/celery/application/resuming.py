@@ -19,6 +19,7 @@ from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.job_failover import Send, avoid
 from sybline.client.job_leases import Lease, LeaseChannel, Verdict, WorkerLeases
 from sybline.client.job_resuming import RefusedError, ResumeOptions, Resumer
+from sybline.jobs.endings import flags_of
 
 log = logging.getLogger(__name__)
 
@@ -166,7 +167,7 @@ class _ResumableChannel(Extension):
                 declare(extensions.RESUME_QUEUE, arguments={"release": [tag]})
                 return
             if error:
-                declare(extensions.ERROR_QUEUE, arguments=extensions.error_arguments(tag, error))
+                declare(extensions.ERROR_QUEUE, arguments=extensions.error_arguments(tag, error, *flags_of(error)))
             _settle(self._inherited, tag, verdict)
         except (AMQPError, OSError):  # The verdict is sent again on another connection.
             if connection is not None:

@@ -19,6 +19,7 @@ from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.envelope import ETA_HEADER, MALFORMED
 from sybline.celery.links import AmqpLink, BrokerLink
 from sybline.jobs import unknown_jobs
+from sybline.jobs.endings import Ending
 from sybline.jobs.pacing import CopyPacer
 from sybline.jobs.unknown_jobs import HOLD_S
 
@@ -108,6 +109,7 @@ class UnknownTasks:
             publish, count = partial(self._publish, link, channel, copy), partial(_count_ready, channel, copy.queue)
             delay_s = self._pacers[copy.queue].send(copy.headers, publish, count)
             self._sending = None
+            self._consumer.acks.submit(self._consumer.set_error_text, copy.message, "", Ending.UNSTARTED)
             self._consumer.acks.submit(copy.message.ack_log_error, log, self._consumer.connection_errors)
             log.warning("%s; the task returns in %d s, for a worker that knows it", copy.error, delay_s)
         channel.close()

@@ -3,16 +3,16 @@
 A *key* is the JSON of a task's id, or of a stamp's name and value. A record has a time and keys, one on each line.
 """
 
+import math
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps
 
 KEYS_MAX: Final = 250_000  # In a worker's memory. A full stream has fewer of Celery's ids.
-# A revocation also covers the tasks that are sent this long after it, as in Celery. Later ones may reuse the key.
-REUSE_AFTER_S: Final = 10_800
 _KEYS_PER_RECORD: Final = 1_000
 
 
@@ -44,6 +44,15 @@ def decode_record(record: bytes) -> tuple[list[str], int]:
     return keys, int(at_s)
 
 
+def with_bounded_date(record: bytes, now_s: float, stored_s: float) -> bytes:
+    """Return a record whose date is not in the future. It would otherwise cover all tasks that are sent until then."""
+    date, separator, keys = record.partition(b"\n")
+    with suppress(ValueError):  # `decode_record` reports that.
+        if int(date) > now_s:
+            return b"%d%s%s" % (min(int(date), stored_s), separator, keys)
+    return record
+
+
 class RevokedKeys(OrderedDict[str, float]):
     """The newest keys, each with the time of its latest revocation."""
 
@@ -54,7 +63,7 @@ class RevokedKeys(OrderedDict[str, float]):
         while len(self) > KEYS_MAX:
             self.popitem(last=False)
 
-    def covers(self, task_id: str, stamps: object, sent_s: float) -> bool:
-        """Return whether a task is revoked."""
-        times = map(self.get, (dumps(str(task_id)), *_stamp_keys(stamps))) if self else ()
-        return any(at_s is not None and sent_s <= at_s + REUSE_AFTER_S for at_s in times)
+    def revoked_at_s(self, task_id: str, stamps: object) -> float:
+        """Return the time of the latest revocation that names a task, or minus infinity."""
+        keys = (dumps(str(task_id)), *_stamp_keys(stamps)) if self else ()
+        return max((self[key] for key in keys if key in self), default=-math.inf)

@@ -10,6 +10,7 @@ from kombu.exceptions import KombuError
 from kombu.serialization import dumps
 
 from sybline.celery.application.broker_calls import call_broker
+from sybline.celery.application.commands import broadcast_confirmed
 from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
@@ -34,7 +35,9 @@ class _Control(Extension):
     app: Any
 
     def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
-        broadcast = partial(self._inherited.broadcast, command, arguments, *values, **options)
+        broadcast = partial(
+            broadcast_confirmed, self, self._inherited.broadcast, command, arguments, *values, **options
+        )
         if keys := keys_of_command(command, dict(arguments or {}, **options)):
             dumps(arguments, self.app.control.mailbox.serializer)  # A call that raises, as for a set, revokes nothing.
             with as_kombu_error(), new_send(self.app.conf.broker_transport_options):
@@ -50,11 +53,11 @@ def signs_messages(app: Any) -> bool:
     return bool(app.conf.task_serializer == "auth")
 
 
-def store_revocation(app: Any, keys: Sequence[str], connection: Any = None) -> bool:
+def store_revocation(app: Any, keys: Sequence[str], connection: Any = None, at_s: float | None = None) -> bool:
     """Return whether keys were stored. A failure is only logged, because the running workers must still hear them."""
     if link_of(connection or app.connection_for_write()) is None:
         return False
-    records = list(encode_records(keys, app.now().timestamp()))
+    records = list(encode_records(keys, at_s or app.now().timestamp()))
     try:
         call_broker(app, lambda _, used: open_stream(app, used).append(records), connection)
     except KombuError as error:

@@ -1,12 +1,13 @@
 """Writes and reads the stream of revocations, over either transport.
 
 Its name and its routing key are among those of remote control, so whoever may revoke needs no further permission.
+Members guard that route (A-16), so a record counts only if it has taken it.
 """
 
 import logging
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from time import monotonic
 from typing import Any, Final
@@ -14,9 +15,10 @@ from typing import Any, Final
 import amqp
 
 from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.revocations.records import with_bounded_date
+from sybline.jobs.revocations import ROUTING_KEY, STORED_AT_HEADER, stream_name
 
 _ARGUMENTS: Final = {"x-max-age": "35D", "x-max-length-bytes": 4 * 2**20}
-_ROUTING_KEY: Final = "revoked"
 _OFFSET: Final = "x-stream-offset"
 _PREFETCH: Final = 1_000
 _CONFIRM_S: Final = 10.0
@@ -30,7 +32,8 @@ class RevocationStream(ABC):
 
     def __init__(self, app: Any, connection: Any) -> None:
         self._connection, self._exchange = connection, app.control.mailbox.reply_exchange
-        self.name = f"revoked.{app.control.mailbox.exchange.name}"
+        self.name = stream_name(app.control.mailbox.exchange.name)
+        self._now = app.now
         self.is_followed = False
         self.next_offset = 0
         self._end_offset = 0  # Where `catch_up` ends.
@@ -54,6 +57,14 @@ class RevocationStream(ABC):
     @abstractmethod
     def _wait_for_record(self) -> None:
         """Wait for up to `_POLL_S`."""
+
+    def _accept(self, record: bytes, exchange: str, key: str, stored_s: float | None) -> Iterator[bytes]:
+        """Yield a record with a credible date, unless it has come by another binding."""
+        if (f"{exchange}/{key}" if exchange else key) != f"{self._exchange.name}/{ROUTING_KEY}":
+            log.warning("%s has a message with the routing key %r, which is no revocation", self.name, key)
+            return
+        now_s = self._now().timestamp()
+        yield with_bounded_date(record, now_s, now_s if stored_s is None else stored_s)
 
     def catch_up(self, on_record: Callable[[bytes], None], offset: int) -> None:
         """Follow the stream from where an earlier connection has left it, and wait for the records that exist now."""
@@ -83,19 +94,23 @@ class _AmqpStream(RevocationStream):
         channel = self._connection.channel()  # The application's channel counts its own confirms.
         self._exchange(channel).declare()
         try:
-            channel.queue_bind(self.name, self._exchange.name, _ROUTING_KEY)
+            channel.queue_bind(self.name, self._exchange.name, ROUTING_KEY)
         except amqp.NotFound:  # py-amqp has opened the channel again.
             arguments = {"x-queue-type": "stream", **_ARGUMENTS}
             channel.queue_declare(self.name, durable=True, auto_delete=False, arguments=arguments)
-            channel.queue_bind(self.name, self._exchange.name, _ROUTING_KEY)
+            channel.queue_bind(self.name, self._exchange.name, ROUTING_KEY)
         for record in records:
-            route = self._exchange.name, _ROUTING_KEY
+            route = self._exchange.name, ROUTING_KEY
             channel.basic_publish_confirm(amqp.Message(record), *route, mandatory=True, timeout=_CONFIRM_S)
         channel.close()
 
     def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
         def on_message(message: Any) -> None:
-            on_record(bytes(message.body or b""))
+            route, stored = message.delivery_info, message.headers.get(STORED_AT_HEADER)
+            if "x-death" not in message.headers:  # A queue's owner chooses the route of its dead letters.
+                stored_s = int(stored) if str(stored).isdecimal() else None
+                for each in self._accept(bytes(message.body or b""), route["exchange"], route["routing_key"], stored_s):
+                    on_record(each)
             self.next_offset = message.headers[_OFFSET] + 1
             if self.next_offset >= self._end_offset or message.delivery_tag % (_PREFETCH // 2) == 0:
                 channel.basic_ack(message.delivery_tag, multiple=True)
@@ -141,7 +156,7 @@ class _GrpcStream(RevocationStream):
         return self._connection.connection.shared.use_client()
 
     def append(self, records: Iterable[bytes]) -> None:
-        key = f"{self._exchange.name}/{_ROUTING_KEY}"
+        key = f"{self._exchange.name}/{ROUTING_KEY}"
         with self._use_client() as broker:
             if self._read_offsets() is None:
                 broker.create_queue(self.name, key=key, queue_type="stream", arguments=_ARGUMENTS)
@@ -160,7 +175,10 @@ class _GrpcStream(RevocationStream):
     def _read(self, on_record: Callable[[bytes], None]) -> None:
         try:
             for message in self._consumer:
-                on_record(message.body)
+                if message.dead_letter is None:
+                    stored_s = message.published_at.timestamp()
+                    for each in self._accept(message.body, message.exchange, message.routing_key, stored_s):
+                        on_record(each)
                 self.next_offset = message.offset + 1
                 self._has_record.set()
                 message.ack()

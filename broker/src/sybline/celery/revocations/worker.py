@@ -7,8 +7,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from celery import bootsteps
+from celery.worker import state
 from celery.worker.consumer import Control
 from kombu.common import ignore_errors
+from kombu.utils.json import dumps
 
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
@@ -20,6 +22,10 @@ _SAME_COMMAND_S: Final = 60  # A record of this age stands for the command that 
 _RETRY_S: Final = 30.0
 _ATTEMPTS: Final = 10
 _RANDOM_ID: Final = re.compile(r"\w{8}-\w{4}-4\w{3}-\w{4}-\w{12}")  # Celery's own, which are never reused.
+_LATER_TEXT: Final = (
+    "Discarding the task %s[%s], which was sent %d s after its id or stamp was revoked. A revocation covers later "
+    "tasks for %d s; CELERY_WORKER_REVOKE_EXPIRES sets that time."
+)
 log = logging.getLogger(__name__)
 
 
@@ -69,11 +75,14 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         if not (self._heard or self._stored):
             return False
         sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
+        revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._heard, self._stored))
         if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
-            if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and self._stored.covers(request.id, None, 0):
+            if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and dumps(request.id) in self._stored:
                 return True
-            sent_s = self._consumer.app.now().timestamp()
-        return any(each.covers(request.id, fields.get("stamps"), sent_s) for each in (self._heard, self._stored))
+            return bool(self._consumer.app.now().timestamp() <= revoked_s + state.REVOKE_EXPIRES)
+        if revoked_s < sent_s <= revoked_s + state.REVOKE_EXPIRES:
+            log.warning(_LATER_TEXT, request.name, request.id, sent_s - revoked_s, state.REVOKE_EXPIRES)
+        return bool(sent_s <= revoked_s + state.REVOKE_EXPIRES)
 
     def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
         try:
@@ -121,7 +130,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
     def _store(self, heard: dict[str, float]) -> bool:
         """Store the revocations of a sender without `setup`, such as Flower."""
         missing = [key for key, at_s in heard.items() if self._stored.get(key, 0) < at_s - _SAME_COMMAND_S]
-        return not missing or store_revocation(self._consumer.app, missing)
+        return not missing or store_revocation(self._consumer.app, missing, at_s=max(map(heard.__getitem__, missing)))
 
 
 class _Node(Extension):

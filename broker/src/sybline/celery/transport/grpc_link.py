@@ -7,6 +7,7 @@ from sybline.celery.transport.fetching import call
 from sybline.celery.transport.leases import Lease
 from sybline.celery.transport.orphans import OrphanPoller
 from sybline.client.declarations import JOBS_SINCE
+from sybline.jobs.endings import Ending, with_ending
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import TOO_OLD, UnsupportedBrokerError, warn_of_missing_history
 from sybline.queue_options.job_limits import LIMITS_TOO_NEW
@@ -63,9 +64,9 @@ class GrpcLink:
     def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
         channel.set_slots(count, order)
 
-    def set_error_text(self, message: Any, error: str) -> None:
+    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         if isinstance(lease := message.channel.unacked.get(message.delivery_tag), Lease):
-            lease.error, lease.has_failed = error, True
+            lease.error, lease.has_failed = with_ending(error, ending), True
 
     def is_last_attempt(self, message: Any) -> bool:
         lease = message.channel.unacked.get(message.delivery_tag)

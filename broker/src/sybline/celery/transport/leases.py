@@ -13,6 +13,7 @@ from sybline.client.blocking import BlockingConsumer, BlockingMessage
 from sybline.client.consumer import PREFETCH_MAX
 from sybline.client.errors import AckError, BrokerError, ClosedError
 from sybline.clock import Clock, SystemClock
+from sybline.jobs.endings import flags_of
 
 # A late-ack task that waited longer than this, for each hour of its consumer timeout, is requeued for a new lease.
 WAIT_S_MAX: Final = 900.0
@@ -39,7 +40,9 @@ class Lease:
 
     def settle(self, how: Callable[..., None]) -> None:
         """Call `how` (`BlockingMessage.ack`, `nack` or `reject`), unless one of them was already called."""
-        if self.error and (self.has_failed or how is not BlockingMessage.ack):
+        if flags_of(self.error) and how is BlockingMessage.reject:
+            how = partial(BlockingMessage._reject_with_ending, error=self.error)
+        elif self.error and (self.has_failed or how is not BlockingMessage.ack):
             how = partial(BlockingMessage._ack_as_failed if how is BlockingMessage.ack else how, error=self.error)
         if self.subscription.begin_settling(self):
             with suppress(AckError, ClosedError):  # the client logs that, and the message is delivered again

@@ -8,6 +8,7 @@ from typing import Any
 
 from sybline.celery.envelope import read_message
 from sybline.celery.transport.fetching import call
+from sybline.jobs.orphans import CAUSE_HEADER
 from sybline.v1 import queues_pb2
 
 log = logging.getLogger(__name__)
@@ -27,20 +28,23 @@ class OrphanPoller:
             queues = self._consumer.queues
             self._polling = self._start([each.name for each in queues if not (each.auto_delete or each.exclusive)])
 
-    def _start(self, queues: list[str], done_id: int = 0) -> threading.Thread:
-        thread = threading.Thread(target=self._claim, args=(queues, done_id), name="sybline orphans", daemon=True)
+    def _start(self, queues: list[str], done_id: int = 0, *, is_stored: bool = True) -> threading.Thread:
+        ended = {"done_id" if is_stored else "released_id": done_id}
+        thread = threading.Thread(target=self._claim, args=(queues, ended), name="sybline orphans", daemon=True)
         thread.start()
         return thread
 
-    def _claim(self, queues: list[str], done_id: int) -> None:
+    def _claim(self, queues: list[str], ended: dict[str, int]) -> None:
         channel, transport = self._consumer.channel, self._transport
         try:
             for name in queues if channel.connection and self._is_supported() else ():
                 with transport.shared.use_client() as broker:
-                    request = queues_pb2.ClaimOrphanRequest(name=name, done_id=done_id)
+                    request = queues_pb2.ClaimOrphanRequest(name=name, **ended)
                     orphan = call(broker, "Queues.ClaimOrphan", request)
                 if orphan.id:
                     message = read_message(channel, orphan.body, tag="", redelivered=True)
+                    if orphan.HasField("unstored"):
+                        message.headers[CAUSE_HEADER] = orphan.unstored
                     self._on_orphan(message, partial(self._start, [name], orphan.id))
         except transport.connection_errors as error:  # The worker's consumers report an outage.
             log.debug("The poll for the tasks of dead workers has failed: %s", error)

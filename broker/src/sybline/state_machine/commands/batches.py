@@ -14,6 +14,7 @@ from sybline.state_machine.commands.messages import (
     EnqueueNumbered,
     FreeUniqueKeys,
     LeaseMessages,
+    MarkEnding,
     MarkHeld,
     Nack,
     NackWithError,
@@ -56,6 +57,7 @@ ConsumerCommand: TypeAlias = (
     | RejectWithError
     | FreeUniqueKeys
     | MarkHeld
+    | MarkEnding
     | CloseSession
     | AnnounceConsumers
     | AnnouncePriority

@@ -17,6 +17,7 @@ from sybline.state_machine.versions import (
     ERROR_TEXTS,
     FIRST,
     HELD_JOBS,
+    JOB_ENDINGS,
     KEYS_FREED_BEFORE_ACKS,
     MOVED_MESSAGES,
     NUMBERED_PUBLISHES,
@@ -301,6 +302,17 @@ class MarkHeld(Command, frozen=True, tag=107):
     since = HELD_JOBS
 
 
+class MarkEnding(Command, frozen=True, tag=108):
+    """Note how leased jobs have ended, right before their ack or reject."""
+
+    caller: Caller
+    queue: str
+    ranges: tuple[PositionRange, ...]
+    is_unstarted: bool  # They return their tokens (F-15).
+    is_unstored: bool  # Their dead letters are orphans (N-13).
+    since = JOB_ENDINGS
+
+
 class ResumeConsumer(Command, frozen=True, tag=98):
     """Transfer a reconnected consumer's unacked messages to its new session, and end its old sessions (T-12).
 
@@ -356,5 +368,6 @@ MessageCommand: TypeAlias = (
     | RejectWithError
     | FreeUniqueKeys
     | MarkHeld
+    | MarkEnding
     | Tick
 )

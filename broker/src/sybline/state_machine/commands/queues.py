@@ -18,6 +18,7 @@ from sybline.state_machine.versions import (
     CHANGED_JOBS,
     GROUP_LIMITS,
     JOB_DEFAULTS,
+    JOB_ENDINGS,
     JOB_HISTORY,
     JOB_LIMITS,
     KEYS_FREED_BEFORE_RESULTS,
@@ -107,7 +108,9 @@ class ClaimOrphan(Command, frozen=True, tag=218):
     queue: str
     position: int
     is_done: bool
+    is_released: bool = False  # With `is_done`: the result backend has failed, so it is offered again.
     since = ORPHANS
+    fields_since: ClassVar = {"is_released": JOB_ENDINGS}
 
 
 class RunNow(Command, frozen=True, tag=212):

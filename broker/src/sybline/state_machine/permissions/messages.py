@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.jobs import revocations
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
 from sybline.state_machine.metadata.header_values import read_cc_keys
@@ -105,12 +106,22 @@ class Publish(Struct, gc=False):
         for key in (self.key, *read_cc_keys(self.headers)) if self.headers else (self.key,):
             if rejected := self._check_key(who, key):
                 return rejected
+            if key.endswith(revocations.ROUTING_KEY) and (rejected := self._check_revocation(who, key)):
+                return rejected
         for queue in self.route or ():
             if queue.producers is not None and (
                 rejected := who.check_access_list(self.action, queue.name, queue.producers)
             ):
                 return rejected
         return None
+
+    def _check_revocation(self, who: Subject, key: str) -> Verdict:
+        """Every worker may reply, but a record on that exchange stands for a command (A-16)."""
+        route = destination_resource_name(self.exchange, key)
+        if not (commands := revocations.commands_of_route(route)) or who.state.version < versions.GUARDED_REVOCATIONS:
+            return None
+        command = Publish(self.action, "", f"{commands}/") if route == key else Publish(self.action, commands, "")
+        return command._check_key(who, command.key)
 
     def _check_key(self, who: Subject, key: str) -> Verdict:
         action, exchange, entity = self.action, self.exchange, destination_resource_name(self.exchange, key)

@@ -1,4 +1,4 @@
-"""Lets one worker store the failure of a job whose own worker died at its last attempt (N-13, ADR-0070).
+"""Lets one worker store the failure of a job whose own worker died, or could not store it (N-13, ADR-0070).
 
 The job becomes a dead letter as usual. Its queue only remembers where that is.
 """
@@ -17,15 +17,19 @@ from sybline.state_machine.replies import AnyReply, Moved, Rejected
 from sybline.state_machine.state import State
 
 ORPHANS_MAX: Final = 1_000  # For each queue. Workers without our package claim none.
+UNSTORED_MAX: Final = 10_000  # A failing result backend makes an orphan of every job that ends.
 ORPHAN_KEPT_MS: Final = 86_400_000  # As long as Celery keeps a result.
 CLAIM_MS: Final = 30_000
 CLAIMS_MAX: Final = 5  # An error callback may kill its worker too.
+_RELEASED_MS_MAX: Final = 15_000  # A released orphan waits for a quarter of its age, up to this.
 
 
-def note_orphan(state: State, queue: Queue, key: int) -> None:
-    """Remember a job that is about to become a dead letter."""
+def note_orphan(state: State, queue: Queue, key: int, *, is_unstored: bool = False) -> None:
+    """Remember a job that is about to become a dead letter. At the limit, it replaces the oldest."""
     if state.version >= versions.ORPHANS and queue.has_job_defaults:
         position = queue.moves.body_position(key)
+        if position not in queue.orphans and len(queue.orphans) >= (UNSTORED_MAX if is_unstored else ORPHANS_MAX):
+            del queue.orphans[next(iter(queue.orphans))]
         _put(state, queue, position, Orphan(position, state.now_ms + ORPHAN_KEPT_MS, 0, 0, 0, 0))
 
 
@@ -51,7 +55,7 @@ def _is_open(state: State, orphan: Orphan, now_ms: int) -> bool:
 
 
 def _put(state: State, queue: Queue, position: int, orphan: Orphan | None) -> None:
-    """Replace or remove a record, and drop the oldest ones that have expired or exceed the limit."""
+    """Replace or remove a record, and drop the oldest ones that have ended."""
     queue.mark_dirty()
     orphans = queue.orphans
     orphans.pop(position, None)
@@ -59,7 +63,7 @@ def _put(state: State, queue: Queue, position: int, orphan: Orphan | None) -> No
         orphans[position] = orphan
     while orphans:
         oldest = next(iter(orphans.values()))
-        if len(orphans) <= ORPHANS_MAX and _is_open(state, oldest, state.now_ms):
+        if _is_open(state, oldest, state.now_ms):
             return
         del orphans[oldest.position]
 
@@ -74,7 +78,10 @@ def decide_claim_orphan(state: State, meta: Meta, command: ClaimOrphan) -> Decis
 
     def change() -> AnyReply:
         claimed = replace(orphan, claims=orphan.claims + 1, claimed_until_ms=state.now_ms + CLAIM_MS)
-        _put(state, queue, orphan.position, None if command.is_done else claimed)
+        if command.is_released:  # An outage of the result backend must not use up the claims.
+            wait_ms = min(_RELEASED_MS_MAX, (state.now_ms + ORPHAN_KEPT_MS - orphan.expires_ms) // 4)
+            claimed = replace(orphan, claims=max(0, orphan.claims - 1), claimed_until_ms=state.now_ms + wait_ms)
+        _put(state, queue, orphan.position, None if command.is_done and not command.is_released else claimed)
         return Moved(1)
 
     return change

@@ -14,7 +14,7 @@ from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.structures.group_limits import GroupException
 from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.reads.results import AccessList
-from sybline.state_machine.replies import Delivery, Moved, Rejected
+from sybline.state_machine.replies import Moved, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
 
@@ -46,14 +46,13 @@ class InspectionReads:
         """Return whether a queue remembers an orphan (N-13)."""
         return (found := self._state.queues.get(queue)) is not None and position in found.orphans
 
-    def find_orphan(self, queue: QueueKey, now_ms: int) -> tuple[int, QueueKey, Delivery] | None:
-        """Return the position of an orphan that can be claimed, and the queue and the message to read for it."""
+    def find_orphan(self, queue: QueueKey, now_ms: int) -> tuple[int, QueueKey, PeekedMessage] | None:
+        """Return the position of an orphan that can be claimed, and the queue and the message of its dead letter."""
         found = self._state.queues.get(queue)
         for orphan in () if found is None else found.orphans.values():
             if orphans.is_claimable(self._state, orphan, now_ms):
                 target = self._state.numbers[orphan.target].key
-                letter = next(self.peek(target, orphan.key - 1))
-                return orphan.position, target, Delivery(letter.position, 1, letter.size_bytes, 0, 0)
+                return orphan.position, target, next(self.peek(target, orphan.key - 1))
         return None
 
     def option_sources(self, queue: QueueKey) -> dict[str, str]:

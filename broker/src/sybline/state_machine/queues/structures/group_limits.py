@@ -216,6 +216,9 @@ class GroupLimits:
         _, _, slots = self._own.get(number, self._default)
         return slots
 
+    def rate_of(self, number: int) -> Rate | None:
+        return self._own.get(number, self._default).rate
+
     def holds_redeliveries(self, number: int) -> bool:
         """Return whether a group is paused or has a rate, so that each of its deliveries needs a turn."""
         own = self._own.get(number, self._default)

@@ -49,8 +49,9 @@ class Throttle(Stored, frozen=True):
         return self.at_ms - (-missing // rate.limit) if missing > 0 else 0
 
     def spend_tokens(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
-        """Return the flow-control state after taking tokens for these deliveries."""
-        return Throttle(self._spent_after_refill(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
+        """Return the flow-control state after taking tokens for these deliveries. A negative number returns them."""
+        spent = self._spent_after_refill(rate, now_ms) + messages * rate.period_ms
+        return Throttle(max(0, spent), now_ms, self.paused_at_ms)
 
     def convert(self, old: Rate, new: Rate, now_ms: int) -> int:
         """Return `spent` after a change of the rate at this time."""

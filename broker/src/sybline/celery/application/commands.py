@@ -1,0 +1,80 @@
+"""Confirms the commands of remote control over `amqp://`, and sends them past a silent member, like tasks."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from sybline.celery.application.connections import as_kombu_error, new_send
+from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.pipeline import Pipeline, can_pipeline, serialize
+from sybline.celery.mixins import Extension, extend
+from sybline.client.job_failover import RESPONSE_S, current_send
+
+_CONFIRM_S: Final = RESPONSE_S + 2  # It ends the wait for an alarm, and follows the limits for a silent member.
+_UNCONFIRMED: Final = "hello"  # A worker sends it at its start, which an alarm must not prevent.
+_sender: ContextVar[Any] = ContextVar("sender", default=None)  # The application whose command is being sent.
+
+
+def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: str, *values: Any, **options: Any) -> Any:
+    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command."""
+    if command == _UNCONFIRMED:
+        return broadcast(command, *values, **options)
+    extend(control.mailbox, _Mailbox)
+    with ExitStack() as stack:
+        stack.callback(_sender.reset, _sender.set(control.app))
+        if options.get("reply") and len(values) < 3 and not (options.get("connection") or options.get("channel")):
+            options["connection"] = stack.enter_context(control.app.connection_or_acquire())
+            _leave_silent_member(options["connection"])
+        return broadcast(command, *values, **options)
+
+
+@contextmanager
+def _sending(connection: Any) -> Iterator[None]:
+    with as_kombu_error(), ExitStack() as stack:
+        if current_send.get() is None:  # That of a revocation also covers its record.
+            stack.enter_context(new_send(connection.transport_options))
+        yield
+
+
+def _leave_silent_member(connection: Any) -> None:
+    """Check a pooled connection before it waits for replies, because kombu would not reconnect it."""
+    if can_pipeline(connection):
+        with _sending(connection):
+            try:
+                if connection.connected:
+                    connection.channel().close()
+            except connection.connection_errors:
+                connection.collect()
+
+
+class _Mailbox(Extension):
+    def __call__(self, *values: Any, **options: Any) -> Any:
+        return extend(self._inherited.__call__(*values, **options), _Mailbox)  # It is a copy, without the mixin.
+
+    @contextmanager
+    def producer_or_acquire(self, *values: Any, **options: Any) -> Iterator[Any]:
+        with self._inherited.producer_or_acquire(*values, **options) as producer:
+            is_confirmed = (app := _sender.get()) is not None and can_pipeline(producer.connection)
+            yield _CommandProducer(app, producer) if is_confirmed else producer
+
+
+class _CommandProducer:
+    """Stands for a kombu producer while one command is published."""
+
+    def __init__(self, app: Any, producer: Any) -> None:
+        self._app, self._producer = app, producer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._producer, name)
+
+    def publish(self, body: Any, **options: Any) -> None:
+        options["retry_policy"] = self._app.conf.task_publish_retry_policy  # kombu would retry for ever.
+        serialize(command := OutgoingTask(body["method"], {}, body=body, options=options))
+        pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S)
+        try:
+            with _sending(self._producer.connection):
+                pipeline.add(command)
+                pipeline.flush()
+        finally:
+            pipeline.abort()  # After a confirm, this does nothing.

@@ -1,0 +1,35 @@
+"""A starting worker names each setting that makes an exception to a guarantee of the README."""
+
+from unittest.mock import Mock
+
+import pytest
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+from sybline.celery.application.defaults import list_voided_guarantees
+from tests.support.celery_apps import new_app
+
+TOPICS = {"task_queues": [Queue("mail", Exchange("events", "topic"))]}
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"task_serializer": "auth"}, "no revocation is stored"),
+        ({"worker_enable_remote_control": False}, "runs revoked tasks"),
+        ({"task_publish_retry": False}, "a call raises"),
+        ({"broker_connection_retry": False}, "this worker exits"),
+        ({"task_protocol": 1}, "may stay PENDING"),
+        ({"result_backend": "cache+memory://"}, "the body may start early"),
+        ({"task_queues": [Broadcast("all", "everybody")]}, "no dead letters or revocations (everybody)"),
+        (TOPICS | {"broker_url": "sybline://localhost"}, "twice behind a topic exchange (mail)"),
+        (TOPICS, ""),
+        ({"result_backend": "redis://localhost"}, ""),
+        ({}, ""),
+    ],
+)
+def test_setting_gets_one_warning(settings: dict[str, object], text: str) -> None:
+    (app := new_app()).conf.update(settings)
+    app.tasks.clear()  # Other tests share theirs.
+    warnings = list_voided_guarantees(Mock(app=app, prefetch_multiplier=1))
+    assert [text in each for each in warnings] == [True] * bool(text)
