@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from playwright.async_api import Page, expect
+from playwright.async_api import Page, Route, expect
 
 from sybline.client import job_queues
 from tests.integration.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
@@ -105,6 +105,23 @@ async def test_jobs_page_counts_each_name_and_does_not_warn_of_its_youth(page: P
     await expect(page.get_by_label("Jobs by state")).to_contain_text("Waiting2")
     await expect(page.get_by_text("cover only the last")).to_be_visible()
     await expect(page.get_by_text("incomplete")).to_be_hidden()
+
+
+@pytest.mark.parametrize(("minutes", "is_warned"), [(1, False), (3, True)])
+async def test_members_start_is_a_warning_only_if_figures_predate_it(
+    page: Page, amqp: Amqp, minutes, is_warned
+) -> None:
+    async def add_gap(route: Route) -> None:
+        gap = {"kind": "member_started", "since_ms": str(amqp.api.clock.wall_ms()), "text": "Member 2 started."}
+        await route.fulfill(json=await (await route.fetch()).json() | {"gaps": [gap]})
+
+    await run_jobs(amqp, minutes=minutes)
+    await page.route("**/ListJobFigures", add_gap)
+    await log_in(page)
+    await move_to(page, "/jobs")
+    await expect(page.get_by_text("Member 2 started.")).to_be_visible()
+    await expect(page.get_by_text("incomplete")).to_be_visible(visible=is_warned)
+    await page.unroute_all(behavior="ignoreErrors")
 
 
 async def test_cluster_without_jobs_speaks_of_messages(page: Page, api: Api) -> None:

@@ -178,7 +178,7 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.group is not None:
         if arguments.dry_run:
             raise UsageError("--dry-run cannot be used with --group, whose limits delete no message")
-        _print_ack_preconditions(options)
+        _print_ack_preconditions(options, for_tenant=arguments.group_word == "tenant")
         return await change_group(client, arguments, options)
     request = pb.ConfigureQueueRequest(name=arguments.name, options=options.specified())
     if arguments.dry_run:
@@ -204,9 +204,12 @@ async def _update_additions(client: MemberClient, arguments: Namespace) -> pb.Qu
     return queue
 
 
-def _print_ack_preconditions(options: QueueOptions, *declared: str) -> None:
+def _print_ack_preconditions(options: QueueOptions, *declared: str, for_tenant: bool = False) -> None:
     names = [name.replace("_", "-") for name, value in options.specified().items() if value]
-    print_diagnostics(ack_preconditions([*names, *declared]), kind="note: ")
+    notes = list(ack_preconditions([*names, *declared]))
+    if for_tenant:
+        notes = [each.replace("max-unacked", "max-running").replace("consumers", "workers") for each in notes]
+    print_diagnostics(notes, kind="note: ")
 
 
 @QUEUES.command(

@@ -136,11 +136,14 @@ async function listJobs() {
   ]);
   const jobs = lists.flatMap((list) => list.jobs.map((job) => judge(job, list)));
   jobs.sort((one, other) => BADNESS.map((of) => of(other) - of(one)).find(Boolean) ?? 0);
+  // No warning is due if the figures only begin late. Until its first report, a new cluster seems to have restarted.
+  const beganBefore = (ms) => lists.some((list) => list.jobs.some(({ minutes }) => ms - minutes[0]?.at_ms > MINUTE_MS)),
+    isYouth = ({ kind, since_ms: ms }) => kind === "first_count" || (kind === "member_started" && !beganBefore(ms));
   const describeGaps = (fits) => [...new Set(lists.flatMap(({ gaps }) => gaps.filter(fits).map(({ text }) => text)))];
   return {
     jobs,
-    gaps: describeGaps(({ kind }) => kind !== "first_count"),
-    young: describeGaps(({ kind }) => kind === "first_count"), // Nothing was lost, so this is no warning.
+    gaps: describeGaps((gap) => !isYouth(gap)),
+    young: describeGaps(isYouth),
     names: lists.reduce((sum, { total }) => sum + Number(total), 0),
     isOn: lists.some(({ queues }) => queues.length),
     total: Math.max(jobs.length * JOB_WEIGHT, weighTime(beganMs)),
@@ -183,6 +186,7 @@ export function jobsPage(main) {
     young = h("p.soft.young");
   let shown = [],
     sums,
+    stopCounting,
     describeCount = () => "";
   const drawSums = () => tiles.draw(refineSums(sums, sums.busiest, retries.refine)),
     retries = examiner(() => sums.busiest, drawSums, { namesTenants: false });
@@ -200,8 +204,9 @@ export function jobsPage(main) {
     if (!rows.isConnected) return {};
     noteJobs(sums.total > 0);
     if (sums.total) drawSums();
+    const describe = await countByName(sums);
     retries.begin();
-    return { describe: await countByName(sums), total: weighTime(beganMs) };
+    return { describe, total: weighTime(beganMs) };
   }
   const rows = h("tbody"),
     missing = h("ul.card.troubles", { "aria-label": "What the figures lack" }),
@@ -221,10 +226,11 @@ export function jobsPage(main) {
     h("section.card.table.dense.jobs", table(COLUMNS, rows), note),
     young,
   );
-  const stopCounting = watch(countJobs, ({ describe }) => {
+
+  function takeCounts({ describe }) {
     describeCount = describe;
     drawCounts();
-  });
+  }
   const stopListing = watch(
     listJobs,
     ({ jobs, gaps, young: notes, names, isOn }) => {
@@ -237,8 +243,9 @@ export function jobsPage(main) {
         gaps.map((text) => h("li", h("span.warn", "incomplete"), text)),
       );
       setText(note, describeTotal(names, isOn));
+      stopCounting ??= watch(countJobs, takeCounts, { isQuiet: true }); // Earlier, its scans would delay the figures.
     },
     { still: rows },
   );
-  return () => [stopCounting, stopListing, retries.stop].forEach((stop) => stop());
+  return () => [stopCounting, stopListing, retries.stop].forEach((stop) => stop?.());
 }
