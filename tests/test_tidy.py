@@ -180,6 +180,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/application/background.py",  # It logs the error of a backend or a hook.
         "broker/src/sybline/celery/application/batches.py",  # It completes its report, and raises the error again.
         "broker/src/sybline/celery/application/given_up.py",  # It logs the error of a backend or a callback.
+        "broker/src/sybline/celery/beat/bursts.py",  # Each entry then gets its own try.
         "broker/src/sybline/celery/application/result_guards.py",  # It logs the error of a backend.
         "broker/src/sybline/celery/application/consuming.py",  # Likewise.
         "broker/src/sybline/dramatiq/broker.py",  # It keeps the running job, and raises the error again.

@@ -18,7 +18,7 @@ from tests.support.postgres_server import PostgresServer
 from tests.support.processes import Processes, cpu_s
 from tests.support.waiting import wait_for
 
-ENTRIES, DUE_AFTER_S, RUN_S_MAX, AIM = 1_000, 20, 300, 1.2
+ENTRIES, DUE_AFTER_S, RUN_S_MAX, AIM = 1_000, 30, 300, 1.2
 DATABASES = ("sqlite", "postgres")
 SOURCE = f"""
 import datetime, json, os, sys, time, celery, django, django.conf, django.db
@@ -44,13 +44,14 @@ if sys.argv[1] == "fill":
     from django.core.management import call_command
     call_command("migrate", verbosity=0)
     due = dict(start_time=app.now() + datetime.timedelta(seconds={DUE_AFTER_S}))
+    print(time.monotonic() + {DUE_AFTER_S}, file=open("due", "w"), flush=True)
     due["interval"] = IntervalSchedule.objects.create(every=1, period="hours")
     PeriodicTask.objects.bulk_create(PeriodicTask(name=str(n), task="job", **due) for n in range({ENTRIES}))
 """
 
 
 async def measure(directory: Path, database: str, side: str) -> float:
-    """Print one row, and return the seconds from the first task to the last."""
+    """Print one row, and return the seconds from the due time to the last task."""
     (directory / "shop.py").write_text(SOURCE)
     (runs := directory / "runs").touch()
     with ExitStack() as stack:
@@ -73,6 +74,7 @@ async def measure(directory: Path, database: str, side: str) -> float:
 
         members_s = -await wait_for_runs(1) + await wait_for_runs(ENTRIES)
         first, *_, last = map(json.loads, runs.read_text().splitlines()[:ENTRIES])
+    first[0] = float((directory / "due").read_text())
     took_s, own_s, queries, connects = (end - start for start, end in zip(first, last, strict=True))
     print(f"| {database} | {side} | {took_s:.1f} s | {own_s:.1f} s | {members_s:.1f} s | {queries:,} | {connects:,} |")
     return float(took_s)

@@ -1,5 +1,6 @@
 """django-celery-beat's scheduler and its subclasses, on a member whose clock the test moves."""
 
+import asyncio
 from types import SimpleNamespace
 
 import django
@@ -12,6 +13,7 @@ from django.test.utils import CaptureQueriesContext
 
 from sybline.celery.beat import distant_entries
 from sybline.celery.beat.clock import to_datetime
+from sybline.celery.beat.record import Record
 from sybline.v1.queues_pb2 import ConfigureScheduleRequest
 from tests.support.admin_cli import ask
 from tests.support.clocked_beats import START_MS, serving_beats
@@ -66,6 +68,41 @@ async def test_one_off_entry_whose_run_was_skipped_is_disabled(site):
     assert await site.runs_at(60, running) == 0
     row.refresh_from_db()
     assert (row.enabled, site.row().skipped) == (False, 1)
+
+
+@pytest.mark.parametrize("fault", ["none", "claim", "send"])
+async def test_burst_sends_and_saves_each_run_once_and_leaves_out_a_paused_entry(site, monkeypatch, fault):
+    monkeypatch.setattr("sybline.celery.beat.scheduler._BATCH_ENTRIES_MIN", 3)
+    rows = [site.add(name, one_off=name == "once") for name in ("a", "b", "job", "once", "z")]
+    first, second = site.start(None, kind=site.stock), site.start(None, kind=site.stock)
+    await site.runs_at(10, first, second)
+    pause = ConfigureScheduleRequest(name="celery", schedule="job", paused=True)
+    await ask(site.api.address, "Queues.ConfigureSchedule", pause)
+    applied, singles = [], []
+
+    def apply_entry(self, entry, producer):
+        applied.append(entry.name)
+        if fault == "send" and len(applied) == 1:
+            raise OSError("the first try fails")
+        beat.Scheduler.apply_entry(self, entry, producer)
+
+    def claim(self, *times, claim=Record.claim):
+        singles.append(self.entry.name)
+        return claim(self, *times)
+
+    if fault == "claim":  # The second scheduler is faster for one entry.
+        await site.runs_at(60)
+        await asyncio.to_thread(second.entry_runners["b"].attempt)
+    monkeypatch.setattr(type(first), "apply_entry", apply_entry)
+    monkeypatch.setattr(Record, "claim", claim)
+    assert await site.runs_at(60, first, ticks=4) == 4
+    assert sorted(applied) == {"none": ["a", "b"], "claim": ["a"], "send": ["a", "a", "b"]}[fault] + ["once", "z"]
+    assert fault == "send" or singles == ["job"]
+    assert await site.runs_at(90, second, first) == 4
+    assert await site.runs_at(120, second, first) == 7
+    for row in rows:
+        row.refresh_from_db()
+    assert ([each.total_run_count for each in rows], rows[3].enabled) == ([2, 2, 0, 0, 2], False)
 
 
 def loop_with(send):

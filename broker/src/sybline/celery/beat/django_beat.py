@@ -7,14 +7,18 @@ from typing import Any, Final
 
 from celery.utils.time import maybe_make_aware
 from django.conf import settings
+from django.db import Error
 from django.utils import timezone
 from django_celery_beat.clockedschedule import clocked
 from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
 from sybline.celery import patches, used_names
+from sybline.celery.application.pipeline import can_pipeline
+from sybline.celery.beat import bursts
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.distant_entries import DistantEntries, read_versions, row_name
 from sybline.celery.beat.record import Record
+from sybline.celery.beat.runner import EntryRunner
 from sybline.celery.beat.scheduler import Scheduler
 from sybline.celery.beat.timetables import SOLAR_MARGIN_MS, Interval, Solar, Starting, Timetable, timetable_of
 from sybline.clock import Clock
@@ -30,6 +34,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
     _schedule: dict[str, Any] | None
     __narrow: Callable[[Any], Any] | None = None  # Changes the query while the application's class reads entries.
     __is_sending = False
+    __rows: dict[Any, Any] | None = None  # Those of a burst, by primary key.
 
     def begin_claiming(self, app: Any, clock: Clock | None = None) -> None:
         used_names.check("django")
@@ -112,7 +117,9 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
     def __read_history(self, key: str, record: Record) -> None:
         """Read what other schedulers have saved. The package does not count that as a change of the entries."""
         entry, model = record.entry, record.entry.model
-        if type(entry).save is ModelEntry.save:
+        if self.__rows is not None:
+            row = self.__rows.get(model.pk)
+        elif type(entry).save is ModelEntry.save:
             row = type(model)._default_manager.filter(pk=model.pk).first()
         else:
             row = getattr(self.__read_named([model.name]).get(key), "model", None)
@@ -161,10 +168,35 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
 
     def on_confirmed(self, entry: Any, *, is_enqueued: bool) -> None:
         if is_enqueued and hasattr(entry, "model"):
-            self._dirty.add(entry.name)
-            self._do_sync()
+            self.save_runs([entry])
+
+    def save_runs(self, entries: list[Any]) -> None:
+        """Save the runs of entries whose tasks are stored."""
+        self._dirty.update(each.name for each in entries)
+        self._do_sync()
+        for entry in entries:
             if entry.model.one_off:
                 entry.is_due()  # This disables it.
+
+    def send_bursts(self, due: list[EntryRunner]) -> bool:
+        """An application's own class gets one entry after the other, because its code may expect that."""
+        if type(self).__bases__ != (DatabaseEntries,) or self.Entry is not ModelEntry or not self.has_claims:
+            return False
+        if not can_pipeline(self.connection):
+            return False
+        plain = [each for each in due if each.record.is_settled and self.sends_plainly(each.record)]
+        plain.sort(key=lambda each: str(each.key))  # So the scheduler that begins first gets most claims.
+        for first in range(0, len(plain), bursts.ENTRIES_MAX):
+            burst = plain[first : first + bursts.ENTRIES_MAX]
+            try:
+                self.__rows = self.Model._default_manager.in_bulk([each.record.entry.model.pk for each in burst])
+                if not bursts.send_burst(self, burst):
+                    break
+            except Error:  # Each entry meets it again in its own step, which logs it.
+                break
+            finally:
+                self.__rows = None
+        return bool(plain)
 
 
 def _is_idle(record: Record, now_ms: int) -> bool:

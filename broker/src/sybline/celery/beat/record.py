@@ -64,11 +64,13 @@ class Record:
 
     def claim(self, due_ms: int, next_ms: int) -> bool:
         """Claim an occurrence, unless the last run has changed since the decision. Return False if it is paused."""
-        headers = self.headers(next_ms) | {names.CLAIM_HEADER: due_ms, names.LAST_RUN_HEADER: self.last_ms or 1}
-        denial = self.request(headers)
+        denial = self.request(self.claim_headers(due_ms, next_ms))
         if denial and (denial.clock_ms or not denial.paused or denial.due_ms > self.last_ms):
             raise DeniedError(denial)
         return denial is None
+
+    def claim_headers(self, due_ms: int, next_ms: int) -> dict[str, Any]:
+        return self.headers(next_ms) | {names.CLAIM_HEADER: due_ms, names.LAST_RUN_HEADER: self.last_ms or 1}
 
     def is_one_publish(self) -> bool:
         """Return whether the entry's only task can end its claim."""
@@ -81,14 +83,25 @@ class Record:
 
     def finish(self, due_ms: int, next_ms: int, outcome: str) -> None:
         """Count an occurrence as done, and end its claim."""
+        headers = self.count_as_done(due_ms, next_ms, outcome)
         if outcome:
-            self._outcome = self.headers(next_ms) | {names.CLAIM_HEADER: due_ms, names.OUTCOME_HEADER: outcome}
-        now_ms = self._scheduler.cluster_clock.now_ms()
-        self.learn(self.state._replace(due_ms=due_ms, next_ms=next_ms, claimed_ms=0, claim_end_ms=now_ms))
+            self._outcome = headers
         self.report_outcome()
 
+    def count_as_done(self, due_ms: int, next_ms: int, outcome: str) -> dict[str, Any]:
+        """Return the headers that end the claim."""
+        now_ms = self._scheduler.cluster_clock.now_ms()
+        self.learn(self.state._replace(due_ms=due_ms, next_ms=next_ms, claimed_ms=0, claim_end_ms=now_ms))
+        ending = {names.CLAIM_HEADER: due_ms, names.OUTCOME_HEADER: outcome, names.CLOCK_HEADER: 0}
+        return self.headers(next_ms) | ending
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether it has been read, and has neither an open claim nor a run of a scheduler without claims."""
+        return self.is_read and not (self._outcome or self.state.claimed_ms or self.state.sent_unclaimed)
+
     def report_outcome(self) -> None:
-        if self._outcome and (denial := self.request(self._outcome | {names.CLOCK_HEADER: 0})):
+        if self._outcome and (denial := self.request(self._outcome)):
             raise DeniedError(denial)
         self._outcome = None
 

@@ -3,7 +3,7 @@
 import logging
 import math
 from contextlib import ExitStack
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from celery import schedules
 from celery.utils.time import maybe_make_aware
@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.celery import patches
 from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.record import DeniedError, Record
-from sybline.celery.beat.sending import ApplyError, route_of
+from sybline.celery.beat.sending import ApplyError, OccurrenceTasks, route_of
 from sybline.celery.beat.timetables import Timetable
 from sybline.celery.beat.without_claims import fit_to_cluster
 from sybline.jobs import schedule_headers as names
@@ -26,6 +26,20 @@ _REFRESH_S: Final = 240.0  # This corrects the next time that a former deploymen
 _POLL_S: Final = 0.5  # While another scheduler has the claim.
 _WAIT_S_DEFAULT: Final = 5.0
 log = logging.getLogger(__name__)
+
+
+class PlannedRun(NamedTuple):
+    """An occurrence that a burst takes through its steps."""
+
+    runner: "EntryRunner"
+    due_ms: int
+    next_ms: int
+    claim: dict[str, Any]  # The headers of that.
+    results: list[Any]  # Those of its tasks.
+
+    @property
+    def is_enqueued(self) -> bool:
+        return not all(each.is_duplicate for each in self.results)
 
 
 class EntryRunner:
@@ -142,6 +156,31 @@ class EntryRunner:
             self._estimate()
         if is_refresh:
             self._refresh_s = self._clock.monotonic_s() + _REFRESH_S
+
+    def plan_run(self) -> PlannedRun | None:
+        """Return the due occurrence, unless it needs the usual steps, as after an outage."""
+        record, now_ms = self.record, self._clock.now_ms()
+        record.route = route_of(self._scheduler.app, record.entry)
+        if record.route["exchange"] or (times := self._scheduler.read_times(self.key, record)) is None:
+            return None
+        due_ms = self._first_pending_ms(times, now_ms)
+        if not 0 < due_ms <= now_ms or self._is_outage(due_ms, now_ms) or not self._decide(times, due_ms, now_ms)[0]:
+            return None
+        next_ms = times.after(due_ms) or 0
+        return PlannedRun(self, due_ms, next_ms, record.claim_headers(due_ms, next_ms), [])
+
+    def send_planned(self, run: PlannedRun) -> None:
+        """Run the application's code for a claimed occurrence, without waiting for a confirm."""
+        entry, headers = self.record.entry, self.record.headers(run.next_ms) | {names.DUE_HEADER: run.due_ms}
+        tasks = OccurrenceTasks(entry.name, headers, self._clock.now_ms, is_numbered=True, results=run.results)
+        tasks.capture(lambda: self._scheduler.apply_occurrence(entry, run.due_ms))
+
+    def finish_planned(self, run: PlannedRun) -> dict[str, Any]:
+        """Count a saved occurrence as done, and return the headers that end its claim."""
+        headers = self.record.count_as_done(run.due_ms, run.next_ms, "sent" if run.is_enqueued else "skipped")
+        self._estimate()
+        self._is_stale = not self.wake_ms
+        return headers
 
     def _first_pending_ms(self, times: Timetable, now_ms: int) -> int:
         """Return the first due time that is not done."""

@@ -96,10 +96,17 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
 
     def is_one_publish(self, record: Record) -> bool:
         """Return whether one task goes to the claim's queue, and nothing is saved. That task can end the claim."""
+        return type(self) is Scheduler and self.sends_plainly(record)
+
+    def send_bursts(self, due: list[EntryRunner]) -> bool:
+        """Send many entries together, if a subclass saves their runs. Return whether it has tried any."""
+        return False
+
+    def sends_plainly(self, record: Record) -> bool:
+        """Return whether only Celery's own code sends an entry's task, and to one queue."""
         task, app = self.app.tasks.get(record.entry.task), self.app
         return (
-            type(self) is Scheduler
-            and (task is None or task.__class__.apply_async is Task.apply_async)
+            (task is None or task.__class__.apply_async is Task.apply_async)
             and all(issubclass(x, Extension) or x is Celery for x in type(app).__mro__ if "send_task" in vars(x))
             and all(isinstance(each, MapRoute) for each in app.amqp.routes)
             and not record.route["exchange"]
@@ -128,6 +135,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         plain = [each for each in due if each.record.is_one_publish()]
         if len(plain) >= _BATCH_ENTRIES_MIN:
             self._send_batch(plain)
+        if len(plain) >= _BATCH_ENTRIES_MIN or (len(due) >= _BATCH_ENTRIES_MIN and self.send_bursts(due)):
             self._follow_entries()
             due = self._list_due()
         if not all(each.attempt() for each in _share_work(due)):

@@ -45,6 +45,7 @@ class OccurrenceTasks:
     now_ms: Callable[[], int]
     is_numbered: bool = False  # Otherwise the first task stands for the whole occurrence.
     ends_claim: bool = False  # The broker then takes the outcome from that task, so nothing here needs to know it.
+    results: list[Any] | None = None  # If it is a list, the caller reads there whether the tasks were enqueued.
     count: int = 0
     is_enqueued: bool = False
     error: Exception | None = None  # Celery's `apply_entry` only logs it.
@@ -71,7 +72,10 @@ class OccurrenceTasks:
         try:
             result = send(self._mark(name, options))
             # In a batch, `is_duplicate` waits for the confirm.
-            self.is_enqueued |= self.ends_claim or not getattr(result, "is_duplicate", False)
+            if self.results is None:
+                self.is_enqueued |= self.ends_claim or not getattr(result, "is_duplicate", False)
+            else:
+                self.results.append(result)
         except Exception as error:  # Celery's `apply_entry` would only log it, so `capture` raises it again.
             if not isinstance(error, EncodeError | TypeError | ValueError):  # No retry helps an invalid call.
                 self.error = error
