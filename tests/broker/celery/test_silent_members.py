@@ -120,6 +120,18 @@ async def test_upload_over_a_slow_link_outlasts_all_limits(kind: str, monkeypatc
 
 
 @slow
+async def test_kernel_waits_for_a_tunnel_that_is_full() -> None:
+    def program(scene: Scene) -> None:
+        scene.send(1)
+        scene.proxies[0].upload_bytes_per_s = 20_000
+        threading.Timer(2, setattr, (scene.proxies[0], "upload_bytes_per_s", math.inf)).start()
+        scene.task.apply_async(["x" * 4_000_000], retry=False)
+        assert scene.stored == 2
+
+    await run_sender(program)
+
+
+@slow
 @pytest.mark.parametrize("kind", [*KINDS, "group"])
 async def test_send_timeout_ends_the_wait_for_an_alarm(kind: str) -> None:
     def program(scene: Scene) -> None:

@@ -1,5 +1,6 @@
 """Publishes tasks over AMQP with confirms, and sends the unconfirmed ones again after a failover (ADR-0064)."""
 
+import socket
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -19,11 +20,12 @@ from sybline.celery.application.task_headers import with_resend_key
 from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
 from sybline.celery.mixins import extend
 from sybline.client.job_capabilities import Capabilities
-from sybline.client.job_failover import avoid
+from sybline.client.job_failover import RESPONSE_S, avoid
 from sybline.client.job_producers import Producer, ProducerPool
 
 UNCONFIRMED_MAX: Final = 200  # It is within limits.AMQP_RESEND_WINDOW.
 UNCONFIRMED_BYTES_MAX: Final = 4 << 20
+_LARGE_BYTES: Final = 64 << 10
 _POLL_S: Final = 0.005  # py-amqp reads before each publish, which takes a twentieth of a batch's time.
 
 
@@ -72,6 +74,8 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         if task is not None and task.number:
             properties["application_headers"] = {**message.headers, SEQUENCE_HEADER: task.number}
         connection, now_s = self.connection, monotonic()
+        if len(message.body) > _LARGE_BYTES:
+            _tolerate_slow_link(connection)
         connection.has_just_polled = bool(self.unconfirmed) and now_s < self._next_poll_s
         if not connection.has_just_polled:
             self._next_poll_s = now_s + _POLL_S
@@ -88,6 +92,13 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         self.returned[message.properties.get("correlation_id")] = error.reply_text
         if self.on_return is not None and error.reply_code != NACK_REASON_CODE:
             self.on_return(error, exchange, key, message)
+
+
+def _tolerate_slow_link(connection: Any) -> None:
+    """py-amqp has the kernel end a connection whose peer takes no bytes for a second, as a full tunnel does."""
+    option = getattr(socket, "TCP_USER_TIMEOUT", None)  # Only Linux has it.
+    if option is not None and connection.sock is not None and option not in (connection.socket_settings or ()):
+        connection.sock.setsockopt(socket.IPPROTO_TCP, option, int(1000 * RESPONSE_S))
 
 
 def can_pipeline(connection: Any) -> bool:
