@@ -3,6 +3,7 @@
 from functools import lru_cache
 from typing import Final
 
+from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
@@ -64,7 +65,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         tags.last += count
         if is_resumable:
             for at, tag in enumerate(numbers):
-                marked = add_receipt(properties, owner.queue_number, first + at, row)
+                marked = add_receipt(properties, client, owner.queue_number, first + at, row)
                 body = row.bodies[at * row.size : (at + 1) * row.size]
                 append_message(chunks, channel, head + tag.to_bytes(8) + rest, marked, body, frame_bytes_max)
         elif uses_leases:
@@ -85,9 +86,10 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     return b"".join(chunks)
 
 
-def add_receipt(properties: bytes, queue_number: int, position: int, row: Row) -> bytes:
-    """Add the header by which a worker recognizes a message (T-16). After a restore, only its time is unique."""
-    receipt = b"%x-%x-%x:%d" % (queue_number, position, row.published_ms, row.delivery.acquired_count)
+def add_receipt(properties: bytes, client: Client, queue_number: int, position: int, row: Row) -> bytes:
+    """Add the header by which a worker recognizes a message (T-16). Another history repeats its id and log time."""
+    term_id = client.machine().term_id(position // limits.BATCH_MESSAGES_MAX)
+    receipt = b"%x-%x-%x:%d" % (queue_number, position, row.published_ms ^ term_id, row.delivery.acquired_count)
     before, after = split_around_header(properties, _RECEIPT_NAME, b"S" + len(receipt).to_bytes(4), len(receipt))
     return before + receipt + after
 

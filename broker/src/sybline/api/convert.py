@@ -6,7 +6,7 @@ This is on the hot path: it makes one pass over a batch and allocates no per-mes
 import hashlib
 import struct
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -33,14 +33,25 @@ Content: TypeAlias = tuple[tuple[str, ...], tuple[EnqueueRun, ...], bytes]
 
 # --- message ids ---
 class MessageIds:
-    """Encodes 16-byte message ids: 8 bytes hashed from the cluster id, then the message's position in the log."""
+    """Encodes 16-byte message ids: 8 bytes hashed from the cluster id, then the message's position in the log.
 
-    def __init__(self, cluster_id: str) -> None:
+    A restored or recovered cluster reuses the positions after its fork, so those have its UID instead of the hash.
+    """
+
+    def __init__(self, cluster_id: str, find_fork: Callable[[], tuple[int, int] | None] = lambda: None) -> None:
         self.tag = hashlib.sha256(cluster_id.encode()).digest()[:_TAG_BYTES]
+        self._find_fork = find_fork
+
+    def find_own_positions(self) -> tuple[int, bytes]:
+        """Return the first position that does not have `tag`, and the tag from there on."""
+        if (fork := self._find_fork()) is None:
+            return _POSITION_END, self.tag
+        return (fork[0] + 1) * _PER_ENTRY, fork[1].to_bytes(_TAG_BYTES)
 
     def encode(self, position: int) -> bytes:
         """Return the message id for a log position."""
-        return self.tag + _POSITION.pack(position)
+        own, own_tag = self.find_own_positions()
+        return (self.tag if position < own else own_tag) + _POSITION.pack(position)
 
 
 class RequestedIds:
@@ -51,14 +62,14 @@ class RequestedIds:
     """
 
     def __init__(self, ids: Iterable[bytes], codec: MessageIds) -> None:
-        tag, unpack = codec.tag, _POSITION.unpack_from
+        tag, (own, own_tag), unpack = codec.tag, codec.find_own_positions(), _POSITION.unpack_from
         self._codec = codec
         self._foreign: list[bytes] = []
         positions: list[int] = []
         for message_id in dict.fromkeys(ids):
-            if message_id[:_TAG_BYTES] == tag:
+            if (given := message_id[:_TAG_BYTES]) in (tag, own_tag):
                 (position,) = unpack(message_id, _TAG_BYTES)
-                if _FIRST_POSITION <= position < _POSITION_END:
+                if _FIRST_POSITION <= position < _POSITION_END and given == (tag if position < own else own_tag):
                     positions.append(position)
                     continue
             self._foreign.append(message_id)
@@ -186,11 +197,12 @@ def content_digest(content: Content) -> bytes:
 def encode_message_collection(rows: Rows, ids: MessageIds) -> bytes:
     """Return the messages as an encoded MessageCollection."""
     chunks: list[bytes | memoryview] = []
-    size, head, middle = -1, b"", b""
+    size, is_own, head, middle = -1, False, b"", b""
+    own, own_tag = ids.find_own_positions()
     for row in rows.rows:
-        if row.size != size:
-            size = row.size
-            head, middle = encode_message_framing(ids.tag, size)
+        if row.size != size or (row.position >= own) != is_own:
+            size, is_own = row.size, row.position >= own
+            head, middle = encode_message_framing(own_tag if is_own else ids.tag, size)
         bodies, offset = row.bodies, 0
         for id_ in range(row.position, row.position + row.count):
             chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])

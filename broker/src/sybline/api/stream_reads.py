@@ -15,6 +15,7 @@ from sybline.service.call import WAIT_KEY, Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.member import MemberServices
+from sybline.service.positions import HistoryMarks, offset_of_lost_history
 from sybline.service.validation import check_known_fields, invalid, read_wait_ms
 from sybline.state_machine.commands import StoreOffset
 from sybline.state_machine.declared.stream_starts import ReadOptions, Start, parse_start
@@ -24,7 +25,7 @@ from sybline.state_machine.streams.reads import StreamView
 from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
 
-_CURSOR: Final = re.compile("([1-9][0-9]{0,17})-([0-9]{1,18})-([0-9a-f]{32})?")
+_CURSOR: Final = re.compile("([1-9][0-9]{0,17})-([0-9]{1,18})-([0-9a-f]{32})?(?:-([0-9a-f]{48}))?")
 
 
 def read_start(text: str, field: str) -> Start:
@@ -35,16 +36,27 @@ def read_start(text: str, field: str) -> Start:
         raise invalid(field, "{} {}", TrustedText(field), TrustedText(error)) from error
 
 
-def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
+def read_options(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> ReadOptions:
     """Validate the options of a reader."""
     check_known_fields(given, "stream")
     start = read_start(given.start or "next", "start")
+    number, _ = marks.decode_incarnation(given.incarnation)
     try:
         return ReadOptions(
-            start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, given.incarnation
+            start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, number
         )
     except ValueError as error:
         raise invalid("stream", "{}", TrustedText(error)) from error
+
+
+def check_history(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> bool:
+    """Return whether a reader's offsets are of this history. If not, raise CallError unless it has a stored one."""
+    _, is_foreign = marks.decode_incarnation(given.incarnation)
+    if not (is_foreign or marks.is_lost(given.history)):
+        return True
+    if not (given.reader and given.reconnect):
+        raise offset_of_lost_history()
+    return False
 
 
 class _Cursor(NamedTuple):
@@ -53,9 +65,10 @@ class _Cursor(NamedTuple):
     number: int  # Of the stream.
     offset: int
     token: bytes  # Of a named reader.
+    mark: bytes  # Of the history to which the offset belongs.
 
     def write(self, offset: int) -> str:
-        return f"{self.number}-{offset}-{self.token.hex()}"
+        return f"{self.number}-{offset}-{self.token.hex()}" + (f"-{self.mark.hex()}" if self.mark else "")
 
 
 class _StreamLongPoll:
@@ -80,7 +93,7 @@ class StreamFetch:
         self._streams = services.streams
         self._call = call
         self._request = request
-        self._options = read_options(request.stream)
+        self._options = read_options(request.stream, services.marks)
         self._held = ExitStack()  # The memory of the response.
         call.on_done(self._held.close)
 
@@ -95,7 +108,8 @@ class StreamFetch:
         while True:
             read, end = await self._read_messages(cursor)
             missed += end - cursor.offset - read.messages
-            is_at_end, cursor = end == cursor.offset, cursor._replace(offset=end)
+            if not (is_at_end := end == cursor.offset):  # Clients take an unchanged cursor for the end.
+                cursor = cursor._replace(offset=end, mark=self._services.marks.issue())
             rows = apply_filter(read, self._options)
             if rows.rows or now_s() >= (waits_until_s if is_at_end else ends_s) or self._services.long_calls.has_ended:
                 break
@@ -106,13 +120,15 @@ class StreamFetch:
         return encode(rows, cursor.write) + progress.SerializeToString()
 
     async def _resolve_start_cursor(self) -> _Cursor:
-        call, request, name = self._call, self._request, self._options.name
+        call, request, name, marks = self._call, self._request, self._options.name, self._services.marks
         if not request.cursor:
+            check_history(request.stream, marks)
             start, token = await self._streams.start(call.caller, request.queue, self._options)
-            return _Cursor(start.number, start.offset, token)
+            return _Cursor(start.number, start.offset, token, marks.issue())
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
             raise invalid("cursor", "cursor must come from the previous response to the same reader")
-        cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""))
+        cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""), bytes.fromhex(found[4] or ""))
+        marks.check_cursor(cursor.mark)
         if cursor.offset > (stream := self._find_stream(cursor)).next_offset:
             raise invalid("cursor", "cursor is beyond the end of the stream; start again without it")
         if (known := stream.reader(name)) is not None and known.offset < cursor.offset:

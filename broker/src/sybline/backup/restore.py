@@ -83,7 +83,8 @@ class Restoration:
             voters_awaited=self.voters,
         )
         if manifest is not None:
-            alone = msgspec.structs.replace(alone, origin=ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index))
+            origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids=True)
+            alone = msgspec.structs.replace(alone, origin=origin)
         result = {
             "backup": manifest.summary() if manifest else None,
             "cluster_id": identity.cluster_id,

@@ -61,6 +61,8 @@ class StreamCursor:
         if missed_before is None or self._next is None:
             self._next, missed_before = response.stream.start_offset, 0
             self._options.incarnation = response.stream.incarnation
+        if response.ids or response.HasField("stream"):
+            self._options.history = response.history
         if (missed := max(0, response.stream.missed - missed_before)) > 0:
             self.missed += missed
             log.warning(

@@ -96,11 +96,14 @@ class StopAwaitingVoters(Struct, frozen=True, tag="take messages"):
 MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | StopAwaitingVoters
 
 
-class ClusterOrigin(Struct, frozen=True):
+class ClusterOrigin(Struct, frozen=True, omit_defaults=True):
     """The cluster from which this cluster was restored or recovered, and the last log entry taken from it."""
 
     cluster_uid: int
     index: int
+    has_own_ids: bool = (
+        False  # The ids of later messages differ from that cluster's (T-17). Set from release 0.11.0 on.
+    )
 
 
 class Configuration(Struct, frozen=True, omit_defaults=True):
@@ -114,7 +117,7 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
     # disk. From then on it stays 0, whatever happens to the members. Members of release 0.1.0 do not know this field
     # and drop it.
     voters_awaited: int = 0
-    origin: ClusterOrigin | None = None  # Only backups use it (ADR-0018). Members up to release 0.3.0 drop it.
+    origin: ClusterOrigin | None = None  # For backups (ADR-0018) and ids. Members up to release 0.3.0 drop it.
 
     @property
     def voters(self) -> frozenset[int]:

@@ -250,6 +250,10 @@ class ReplicatedLog(StoredPayloads, Protocol):
         This works on any member: a follower asks the leader. If it returns False immediately, nothing has changed.
         """
 
+    @property
+    def configuration(self) -> Configuration:
+        """Return the latest configuration in this member's log. This is much cheaper than `membership`."""
+
     def membership(self) -> Membership:
         """Return this member's local view, without blocking. It may be stale."""
 

@@ -134,6 +134,11 @@ class InMemoryLog(NothingOnDisk):
         return 0
 
     # --- the members ---
+    @property
+    def configuration(self) -> Configuration:
+        """Return the configuration of the only member."""
+        return _CONFIGURATION
+
     def membership(self) -> Membership:
         """Return the only member."""
         last = len(self._payloads)

@@ -210,6 +210,11 @@ class Member(ReplicatedLog):
         administration = self._running_engine().administration
         return await administration.transfer(target=target, deadline_s=deadline_s)
 
+    @property
+    def configuration(self) -> Configuration:
+        """Return the latest configuration in this member's log."""
+        return NO_MEMBERS if self._engine is None else self._engine.node.configuration
+
     def membership(self) -> Membership:
         """Return this member's local view of the membership."""
         if self._engine is None:

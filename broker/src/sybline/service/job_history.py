@@ -77,7 +77,7 @@ class HistorySearch:
         self._scanner, self._call, self._history, self._wanted = scanner, call, history, wanted
         stream, times = self._stream(), wanted.conditions
         self._first = stream.seek(Start("time", times.since_ms - _READ_AHEAD_MS), 0)
-        self._end, self._before = stream.next_offset, _NEWEST
+        self._end, self._before, self._mark = stream.next_offset, _NEWEST, scanner.marks.issue()
         if cursor:
             self._continue_at(cursor)
         elif times.until_ms:
@@ -85,7 +85,7 @@ class HistorySearch:
             offset = stream.seek(Start("time", times.until_ms + _SEEK_MARGIN_MS), 0)
             if second := stream.read(offset, 2, limits.BODY_BYTES_MAX)[1:]:
                 self._end = second[0].position
-        self.first_cursor = _CURSOR.pack(history.number, self._end, *_NEWEST).hex()
+        self.first_cursor = self._encode_cursor(self._end, _NEWEST)
         self.scanned = 0
         self._texts = [each.lower().encode() for each in wanted.texts if each and each.isascii()]
         self._read: list[tuple[int, int]] = []  # The first log time and the end of each chunk, newest first.
@@ -97,11 +97,16 @@ class HistorySearch:
             raise invalid("name", "the job history was deleted during the search")
         return stream
 
+    def _encode_cursor(self, end: int, before: Place) -> str:
+        return (_CURSOR.pack(self._history.number, end, *before) + self._mark).hex()
+
     def _continue_at(self, cursor: str) -> None:
         try:
-            stream, end, at_ms, offset, number = _CURSOR.unpack(bytes.fromhex(cursor))
+            stream, end, at_ms, offset, number = _CURSOR.unpack_from(raw := bytes.fromhex(cursor))
         except (ValueError, struct.error):
             raise invalid("cursor", "{} is not a cursor that this search has returned", cursor) from None
+        self._mark = raw[_CURSOR.size :]
+        self._scanner.marks.check_cursor(self._mark)
         if stream != self._history.number:
             raise invalid("cursor", "the cursor is of another queue, or the job history was deleted since")
         self._end, self._before = min(end, self._end), (at_ms, offset, number)
@@ -130,7 +135,7 @@ class HistorySearch:
         if (before := found[count - 1][0] if len(found) > count else reached) is None:
             return runs, ""
         end = next(end for at_ms, end in self._read if at_ms <= before[0] + _LATE_MS)
-        return runs, _CURSOR.pack(self._history.number, end, *before).hex()
+        return runs, self._encode_cursor(end, before)
 
     async def _read_ahead(self) -> bool:
         """Read until the retries of the next chunk are known. Return whether there is a next chunk."""

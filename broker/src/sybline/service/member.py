@@ -9,6 +9,7 @@ from sybline.service.gate import Gate
 from sybline.service.history_merging import HistoryMerger
 from sybline.service.job_figures import JobFigures
 from sybline.service.permissions import PermissionOperations
+from sybline.service.positions import HistoryMarks
 from sybline.service.scans import Scanner
 from sybline.service.streams import StreamOperations
 from sybline.service.waiters import LongLivedCalls
@@ -20,6 +21,7 @@ class MemberServices:
     def __init__(self, api_context: ApiContext) -> None:
         self.api_context = api_context
         self.gate = Gate(api_context)
+        self.marks = HistoryMarks(api_context)
         self.accounts = AccountOperations(self.gate)
         self.permissions = PermissionOperations(api_context, self.gate)
         budget = api_context.in_flight.budget

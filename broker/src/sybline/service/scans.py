@@ -19,6 +19,7 @@ from sybline.service.error_mapping import queue_not_found
 from sybline.service.job_states import read_time_ms
 from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import GROUP, STATE, CountedField, MessageFilter
+from sybline.service.positions import HistoryMarks
 from sybline.service.streams import StreamOperations
 from sybline.service.validation import invalid
 from sybline.service.wall_time import wall_time
@@ -42,7 +43,7 @@ _BATCH_MESSAGES_MIN: Final = 300  # With one more slice, a batch still fits into
 SELECTED_AT_ONCE_MAX: Final = 20_000  # A member redrives this many in a few seconds.
 _GROUPS_PER_TURN: Final = 5_000
 _RETRY_S: Final = CALL_S
-_CURSOR: Final = struct.Struct(">5Q")  # The next place, and the bounds.
+_CURSOR: Final = struct.Struct(">5Q")  # The next place, and the bounds. The mark of their history follows.
 _NO_CONTENT: Final = MessageContent(b"", b"", "")
 
 
@@ -61,7 +62,7 @@ class Scanner:
         """`bodies` should have a cache of its own, so that a scan evicts nothing that consumers need."""
         self.machine = api_context.machine
         self.wall_time = partial(wall_time, api_context)
-        self.bodies, self.streams = bodies, streams
+        self.bodies, self.streams, self.marks = bodies, streams, HistoryMarks(api_context)
         self._running = 0
         self._turn = asyncio.Lock()
         self._index, self._traffic_s, self._rested_s = 0, 0.0, 0.0
@@ -107,27 +108,28 @@ class Scan:
         self.key = call.caller.queue_key(name)
         if not scanner.machine().queue_number(self.key):
             raise queue_not_found(name)
-        self.place, self._bounds = 0, scanner.machine().scan_bounds(self.key)
+        self.place, self._bounds, self._mark = 0, scanner.machine().scan_bounds(self.key), scanner.marks.issue()
         if cursor:
-            self.place, self._bounds = self._decode_cursor(cursor)
+            self.place, self._bounds, self._mark = self._decode_cursor(cursor)
         self.is_stream = scanner.machine().stream(self._bounds.number) is not None
         self.scanned, self.total = 0, scanner.machine().count_messages(self.key)
         self._group_names = {0: ""}  # By hash.
         self.first_cursor = self.cursor_at(0)
         self._window = 0  # How many places the next slice tries to cover, if the scan runs from the tail.
 
-    def _decode_cursor(self, cursor: str) -> tuple[int, ScanBounds]:
+    def _decode_cursor(self, cursor: str) -> tuple[int, ScanBounds, bytes]:
         try:
-            place, *values = _CURSOR.unpack(bytes.fromhex(cursor))
+            place, *values = _CURSOR.unpack_from(raw := bytes.fromhex(cursor))
         except (ValueError, struct.error):
             raise invalid("cursor", "{} is not a cursor that a scan has returned", cursor) from None
+        self._scanner.marks.check_cursor(mark := raw[_CURSOR.size :])
         if (bounds := ScanBounds(*values)).number != self._bounds.number:
             raise invalid("cursor", "the cursor is of another queue, or queue {} was deleted since", self._name)
-        return place, bounds
+        return place, bounds, mark
 
     def cursor_at(self, place: int) -> str:
         """Return the cursor with which a later call continues at a place."""
-        return _CURSOR.pack(place, *self._bounds).hex()
+        return (_CURSOR.pack(place, *self._bounds) + self._mark).hex()
 
     @property
     def is_complete(self) -> bool:

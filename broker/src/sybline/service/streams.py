@@ -22,6 +22,7 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import CallError, call_error, no_leader
 from sybline.service.gate import Gate
+from sybline.service.positions import offset_of_lost_history
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
@@ -78,8 +79,10 @@ class StreamOperations:
         stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
         number, offset = stream.number, stream.seek(options.start, self._log.now_ms())
         if not options.name:
-            if options.start.kind == "offset":  # It is told how many messages it has missed.
-                offset = min(offset, options.start.value)
+            if options.start.kind == "offset":
+                if options.is_reconnect and options.start.value > stream.next_offset:
+                    raise offset_of_lost_history()
+                offset = min(offset, options.start.value)  # It is told how many messages it has missed.
             return StreamReaderArguments(self.turns, number, offset, options), b""
         command = OpenReader(caller, name, number, options.name, new_consumer_id(), offset, "", options.is_reconnect)
         return await self._claim_reader_name(command, options), command.holder

@@ -289,6 +289,13 @@ class StateMachine(
         """Return the first command of each recent term, the oldest first."""
         return self._state.term_starts
 
+    def term_id(self, index: int) -> int:
+        """Return what tells an applied entry's term from those of other histories, or 0 if it is not among these."""
+        for start in reversed(self._state.term_starts):
+            if start.index <= index:
+                return start.origin ^ start.now_ms
+        return 0
+
     def queue_names(self) -> dict[int, tuple[int, str]]:
         """Return the virtual host and the name of every queue, by its number."""
         return {number: (each.vhost, each.label) for number, each in self._state.numbers.items()}

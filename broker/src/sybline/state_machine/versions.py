@@ -156,6 +156,7 @@ NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so tha
 # --- release 0.11.0 ---
 CLOSE_REASONS: Final = 11  # An administrator can say why a connection is closed (S-11).
 GROWING_ALLOWANCE: Final = 11  # Each acked suspect lets a worker have more of the others (N-14).
+HISTORY_MARKS: Final = 11  # Positions that clients keep name their history (T-17).
 RESUMED_WORKERS: Final = 11  # The connections of a worker pass exclusive queues on, and no drain waits for it (T-16).
 GUARDED_REVOCATIONS: Final = 11  # Storing a Celery revocation needs the permission to send commands.
 JOB_ENDINGS: Final = 11  # A worker can report that a job has not started, or has no result yet (F-15, N-13).

@@ -208,20 +208,22 @@ class ConsumerSession(_message.Message):
     def __init__(self, id: _Optional[bytes] = ..., kept: _Optional[_Union[MessageRanges, _Mapping]] = ...) -> None: ...
 
 class StreamOptions(_message.Message):
-    __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect", "incarnation")
+    __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect", "incarnation", "history")
     START_FIELD_NUMBER: _ClassVar[int]
     READER_FIELD_NUMBER: _ClassVar[int]
     FILTERS_FIELD_NUMBER: _ClassVar[int]
     MATCH_UNFILTERED_FIELD_NUMBER: _ClassVar[int]
     RECONNECT_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     start: str
     reader: str
     filters: _containers.RepeatedScalarFieldContainer[str]
     match_unfiltered: bool
     reconnect: bool
     incarnation: int
-    def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ..., incarnation: _Optional[int] = ...) -> None: ...
+    history: bytes
+    def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ..., incarnation: _Optional[int] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class StreamProgress(_message.Message):
     __slots__ = ("start_offset", "missed", "next_offset", "incarnation")
@@ -244,7 +246,7 @@ class MessageRanges(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ConsumeResponse(_message.Message):
-    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups", "stream", "session", "acks_affect_publishes", "acks_affect_other_keys", "consumer_timeout_ms")
+    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups", "stream", "session", "acks_affect_publishes", "acks_affect_other_keys", "consumer_timeout_ms", "history")
     IDS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
@@ -268,6 +270,7 @@ class ConsumeResponse(_message.Message):
     ACKS_AFFECT_PUBLISHES_FIELD_NUMBER: _ClassVar[int]
     ACKS_AFFECT_OTHER_KEYS_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
     sizes: _containers.RepeatedScalarFieldContainer[int]
@@ -291,7 +294,8 @@ class ConsumeResponse(_message.Message):
     acks_affect_publishes: bool
     acks_affect_other_keys: bool
     consumer_timeout_ms: int
-    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ..., session: _Optional[_Union[ConsumerSession, _Mapping]] = ..., acks_affect_publishes: _Optional[bool] = ..., acks_affect_other_keys: _Optional[bool] = ..., consumer_timeout_ms: _Optional[int] = ...) -> None: ...
+    history: bytes
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ..., session: _Optional[_Union[ConsumerSession, _Mapping]] = ..., acks_affect_publishes: _Optional[bool] = ..., acks_affect_other_keys: _Optional[bool] = ..., consumer_timeout_ms: _Optional[int] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
     __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths", "redriven")

@@ -15,7 +15,8 @@ class FetchMethod:
     """The method GetMessages, for consumers that poll."""
 
     def __init__(self, services: MemberServices) -> None:
-        encode = partial(encode_message_collection, ids=MessageIds(services.api_context.cluster_id))
+        self.ids = MessageIds(services.api_context.cluster_id, services.marks.find_fork)
+        encode = partial(encode_message_collection, ids=self.ids)
         self._fetcher = Fetcher(services, encode, lease_bytes=limits.MESSAGE_BYTES_MAX)
 
     async def get_messages(self, call: Call, request: mq_pb2.RequestMessageData) -> bytes:

@@ -3,7 +3,6 @@
 from typing import Any, Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.convert import MessageIds
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.legacy.ack import AckMethods
 from sybline.api.legacy.fetch import FetchMethod
@@ -27,11 +26,10 @@ def build_mq_service(services: MemberServices, dispatcher: Dispatcher) -> Servic
 
 def _build_methods(api_context: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
     """Return all methods, in the order of the wire contract."""
-    ids = MessageIds(api_context.cluster_id)
     credentials = Credentials(api_context)
     publishing, acking, queues = (
         PublishMethods(api_context, gate),
-        AckMethods(api_context, gate, ids),
+        AckMethods(api_context, gate, fetching.ids),
         Queues(api_context, gate),
     )
     sessions, accounts = SessionMethods(api_context, gate, credentials), AccountMethods(gate, credentials)

@@ -27,7 +27,7 @@ from sybline.api.messaging.consume_request import (
     read_resumption,
 )
 from sybline.api.preauth import read_request
-from sybline.api.stream_reads import read_options
+from sybline.api.stream_reads import check_history, read_options
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
@@ -68,7 +68,7 @@ class ConsumeStream:
         self._api_context = services.api_context
         self._gate = services.gate
         self._bodies: BodyReader | StreamReader = services.bodies
-        self._streams = services.streams
+        self._streams, self._marks = services.streams, services.marks
         self._missed: int | None = None  # What the client knows of `StreamReader.missed`.
         self._consumers = services.gate.consumers
         self._directory = services.directory
@@ -198,9 +198,11 @@ class ConsumeStream:
             self._consumers.resumes += 1
 
     async def _open_consumer(self, first: pb.ConsumeRequest, resumption: ConsumerResumeState | None) -> Consumer:
-        caller, options = self._call.caller, read_options(first.stream)
+        caller, options = self._call.caller, read_options(first.stream, self._marks)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
+            if not check_history(first.stream, self._marks) and resumption is not None:
+                resumption = ConsumerResumeState(resumption.id_prefix)  # Its acks are those of other messages.
         else:
             prefix = resumption.id_prefix if resumption else b""
             consumer = await self._consumers.open(
@@ -398,7 +400,10 @@ class ConsumeStream:
         if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset
-            response.stream.incarnation = consumer.number
+            is_tagged = self._call.headers.get(RESUMABLE_KEY) == "true"  # Other clients may compare incarnations.
+            number = consumer.number
+            response.stream.incarnation = self._marks.encode_incarnation(number) if is_tagged else number
+            response.history = self._marks.issue()
         return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
@@ -428,6 +433,8 @@ class ConsumeStream:
     def _encode(self, rows: Rows) -> bytes:
         self._consumer.on_sent(rows)
         response = self._begin_response()
+        if not self._consumer.uses_leases:
+            response.history = self._marks.issue()
         fill_response(rows, response, wall_time(self._api_context))
         return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)
 

@@ -36,6 +36,7 @@ class RevocationStream(ABC):
         self._now = app.now
         self.is_followed = False
         self.next_offset = 0
+        self.last_record: bytes | None = None  # The one before `next_offset`.
         self._end_offset = 0  # Where `catch_up` ends.
 
     @abstractmethod
@@ -55,6 +56,10 @@ class RevocationStream(ABC):
         """Return those of the retained records, or None if there is no stream."""
 
     @abstractmethod
+    def _read_record(self, offset: int) -> bytes:
+        """Return the first retained record from an offset on, which must exist."""
+
+    @abstractmethod
     def _wait_for_record(self) -> None:
         """Wait for up to `_POLL_S`."""
 
@@ -66,13 +71,18 @@ class RevocationStream(ABC):
         now_s = self._now().timestamp()
         yield with_bounded_date(record, now_s, now_s if stored_s is None else stored_s)
 
-    def catch_up(self, on_record: Callable[[bytes], None], offset: int) -> None:
-        """Follow the stream from where an earlier connection has left it, and wait for the records that exist now."""
-        self.next_offset = offset
+    def catch_up(self, on_record: Callable[[bytes], None], offset: int, last_record: bytes | None = None) -> None:
+        """Follow the stream from where an earlier connection has left it, and wait for the records that exist now.
+
+        A new or a restored stream has another record than `last_record` before that offset, and is read from its start.
+        """
+        self.next_offset, self.last_record = offset, last_record
         if (offsets := self._read_offsets()) is None:
             return
         self._end_offset = offsets.stop if offsets else 0
-        self.follow(on_record, offset if offset <= offsets.stop else 0)  # The stream may be a new or a restored one.
+        if offset - 1 not in offsets or (last_record is not None and self._read_record(offset - 1) != last_record):
+            offset = 0
+        self.follow(on_record, offset)
         progress_s = monotonic()
         while self.is_followed and (before := self.next_offset) < self._end_offset:
             self._wait_for_record()
@@ -111,7 +121,7 @@ class _AmqpStream(RevocationStream):
                 stored_s = int(stored) if str(stored).isdecimal() else None
                 for each in self._accept(bytes(message.body or b""), route["exchange"], route["routing_key"], stored_s):
                     on_record(each)
-            self.next_offset = message.headers[_OFFSET] + 1
+            self.next_offset, self.last_record = message.headers[_OFFSET] + 1, bytes(message.body or b"")
             if self.next_offset >= self._end_offset or message.delivery_tag % (_PREFETCH // 2) == 0:
                 channel.basic_ack(message.delivery_tag, multiple=True)
 
@@ -133,18 +143,25 @@ class _AmqpStream(RevocationStream):
     def _read_offsets(self) -> range | None:
         """AMQP reports only a count, so this also reads the oldest record."""
         with self._connection.channel() as channel, suppress(amqp.NotFound):
-            count, oldest = channel.queue_declare(self.name, passive=True).message_count, list[Any]()
-            if not count:
+            if not (count := channel.queue_declare(self.name, passive=True).message_count):
                 return range(0)
-            channel.basic_qos(0, 1, False)
-            channel.basic_consume(self.name, callback=oldest.append, arguments={_OFFSET: "first"})
-            ends_s = monotonic() + _SILENCE_S
-            while not oldest:
-                if monotonic() > ends_s:
-                    raise TimeoutError(f"{self.name} does not deliver its oldest record")
-                self._wait_for_record()
-            return range(first := oldest[0].headers[_OFFSET], first + count)
+            return range(first := self._receive_one(channel, "first").headers[_OFFSET], first + count)
         return None
+
+    def _read_record(self, offset: int) -> bytes:
+        with self._connection.channel() as channel:
+            channel.auto_decode = False
+            return bytes(self._receive_one(channel, offset).body or b"")
+
+    def _receive_one(self, channel: Any, start: int | str) -> Any:
+        received, ends_s = list[Any](), monotonic() + _SILENCE_S
+        channel.basic_qos(0, 1, False)
+        channel.basic_consume(self.name, callback=received.append, arguments={_OFFSET: start})
+        while not received:
+            if monotonic() > ends_s:
+                raise TimeoutError(f"{self.name} does not deliver its record at offset {start}")
+            self._wait_for_record()
+        return received[0]
 
     def _wait_for_record(self) -> None:
         with suppress(TimeoutError):
@@ -167,21 +184,39 @@ class _GrpcStream(RevocationStream):
     def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
         if self._read_offsets() is None:
             return
-        with self._use_client() as broker:
-            self._consumer = broker.consume(self.name, start=offset or "first", prefetch=_PREFETCH)
-        self._has_record, self.is_followed, self.next_offset = threading.Event(), True, offset
+        self._open_consumer(offset)
+        self._has_record, self.is_followed = threading.Event(), True
         threading.Thread(target=self._read, args=(on_record,), name="sybline revocations", daemon=True).start()
 
-    def _read(self, on_record: Callable[[bytes], None]) -> None:
+    def _open_consumer(self, offset: int) -> None:
+        with self._use_client() as broker:
+            self._consumer = broker.consume(self.name, start=offset or "first", prefetch=_PREFETCH)
+        self.next_offset = offset
+
+    def _read_history(self, on_record: Callable[[bytes], None]) -> bool:
+        """Read until the consumer ends, and return whether the cause is that the cluster's history has changed."""
         try:
             for message in self._consumer:
                 if message.dead_letter is None:
                     stored_s = message.published_at.timestamp()
                     for each in self._accept(message.body, message.exchange, message.routing_key, stored_s):
                         on_record(each)
-                self.next_offset = message.offset + 1
+                self.next_offset, self.last_record = message.offset + 1, message.body
                 self._has_record.set()
                 message.ack()
+        except self._connection.channel_errors as error:
+            if getattr(error, "reason", "") != "HISTORY_CHANGED":
+                raise
+            return True
+        return False
+
+    def _read(self, on_record: Callable[[bytes], None]) -> None:
+        try:
+            while self._read_history(on_record) and self.is_followed:
+                self._consumer.close()
+                self._open_consumer(0)
+                if not self.is_followed:  # `close` may have missed the new consumer.
+                    self._consumer.close()
         except self._connection.channel_errors as error:
             if self.is_followed:
                 log.warning("This worker no longer reads %s, until the next revocation: %s", self.name, error)
@@ -201,6 +236,10 @@ class _GrpcStream(RevocationStream):
             if getattr(error, "reason", "") != "QUEUE_NOT_FOUND":
                 raise
         return None
+
+    def _read_record(self, offset: int) -> bytes:
+        with self._use_client() as broker, broker.consume(self.name, start=offset, prefetch=1) as consumer:
+            return bytes(consumer.receive(timeout=_SILENCE_S).body)
 
     def _wait_for_record(self) -> None:
         self._has_record.wait(_POLL_S)

@@ -41,6 +41,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         self._stream: RevocationStream | None = None
         self._timer: Any = None
         self._failures = self._next_offset = 0
+        self._last_record: bytes | None = None
 
     def include_if(self, consumer: Any) -> bool:
         app = consumer.app
@@ -63,7 +64,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         if timer is not None:
             timer.cancel()
         if stream is not None:
-            self._next_offset = stream.next_offset
+            self._next_offset, self._last_record = stream.next_offset, stream.last_record
             ignore_errors(consumer, stream.close)
 
     def shutdown(self, consumer: Any) -> None:
@@ -87,7 +88,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
     def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
         try:
             if catch_up:
-                stream.catch_up(self._on_record, self._next_offset)
+                stream.catch_up(self._on_record, self._next_offset, self._last_record)
             else:
                 stream.follow(self._on_record)
         except self._consumer.connection_errors:

@@ -154,7 +154,9 @@ def make_sole_voter(
             journal.set_vote(max(each.term for each in survivors) + 1, None)
             write_merged_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
-        origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index)
+        origin = ClusterOrigin(
+            chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index, has_own_ids=True
+        )
         alone = structs.replace(_member_info_of(chosen), voter=True)
         configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1

@@ -1,0 +1,78 @@
+"""Ties the positions that clients keep to the history that has issued them (T-17, ADR-0079).
+
+After a restore, a quorum recovery or a rollback of the disks, the log gives its offsets and ids to other messages.
+"""
+
+import struct
+from typing import Final
+
+from sybline import limits
+from sybline.service.context import ApiContext
+from sybline.service.errors import CallError, call_error
+from sybline.state_machine import versions
+
+_MARK: Final = struct.Struct(">3Q")  # The cluster's UID, a log index, and the id of its term.
+_NUMBER_BITS: Final = 40  # Of a stream's number in an incarnation. The cluster's tag has the others.
+_TAGS: Final = (1 << 63 - _NUMBER_BITS) - 1
+
+
+class HistoryMarks:
+    """Issues and checks marks, each of which names a log entry of one history."""
+
+    def __init__(self, api_context: ApiContext) -> None:
+        self._log, self._machine = api_context.log, api_context.machine
+
+    def issue(self) -> bytes:
+        """Return the mark of the last applied entry, or b"" while some member could not read it."""
+        if (machine := self._machine()).version < versions.HISTORY_MARKS:
+            return b""
+        index = machine.applied_index
+        return _MARK.pack(self._log.configuration.cluster_uid, index, machine.term_id(index))
+
+    def is_lost(self, mark: bytes) -> bool:
+        """Return whether this history lacks the entry of a mark, which may be empty. Catch up with the leader first."""
+        if len(mark) != _MARK.size:
+            return bool(mark)
+        (uid, index, term_id), machine = _MARK.unpack(mark), self._machine()
+        if uid != self._log.configuration.cluster_uid or index > machine.applied_index:
+            return True
+        starts = machine.term_starts
+        is_forgotten = len(starts) >= limits.TERM_STARTS_MAX and index < starts[0].index
+        return not is_forgotten and term_id != machine.term_id(index)
+
+    def check_cursor(self, mark: bytes) -> None:
+        """Raise CallError if the mark of a cursor is of a lost history."""
+        if self.is_lost(mark):
+            raise _history_changed("cursor", "start again without it")
+
+    def encode_incarnation(self, number: int) -> int:
+        """Return a stream's number with a tag of this cluster. It protects the clients that know no marks."""
+        if self._machine().version < versions.HISTORY_MARKS:
+            return number
+        return self._tag << _NUMBER_BITS | number
+
+    def decode_incarnation(self, incarnation: int) -> tuple[int, bool]:
+        """Return the stream's number, and whether another cluster has issued the incarnation."""
+        tag, number = divmod(incarnation, 1 << _NUMBER_BITS)
+        return number, tag not in (0, self._tag)
+
+    def find_fork(self) -> tuple[int, int] | None:
+        """Return the last index that a restored or recovered cluster shares with its origin, and its own UID."""
+        configuration = self._log.configuration
+        if (origin := configuration.origin) is None or not origin.has_own_ids:
+            return None
+        return (origin.index, configuration.cluster_uid) if self._machine().version >= versions.HISTORY_MARKS else None
+
+    @property
+    def _tag(self) -> int:
+        return self._log.configuration.cluster_uid % _TAGS + 1
+
+
+def offset_of_lost_history() -> CallError:
+    """Return the error for a reader that cannot continue."""
+    return _history_changed("reader's offset", "start a new reader, at the first message or at a time")
+
+
+def _history_changed(what: str, advice: str) -> CallError:
+    text = f"the {what} is from before a restore, a quorum recovery or a rollback of the cluster; {advice}"
+    return call_error("FAILED_PRECONDITION", text, reason="HISTORY_CHANGED")

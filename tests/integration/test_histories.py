@@ -1,0 +1,249 @@
+"""Clients that outlive a restore, a quorum recovery or a rollback of the disks (docs/reference/backups.md)."""
+
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import grpc
+import pytest
+
+import sybline
+from sybline.celery.revocations import records
+from sybline.celery.revocations.stream import open_stream
+from sybline.replication.recovery.forced_configuration import make_sole_voter
+from sybline.replication.recovery.inspection import read_survivor
+from sybline.storage.files import RealFiles
+from sybline.v1 import messaging_pb2, messaging_pb2_grpc, queues_pb2, queues_pb2_grpc, streams_pb2
+from tests.support import releases
+from tests.support.backups import Store, succeeded
+from tests.support.celery_apps import connected_app
+from tests.support.channels import open_channel
+from tests.support.client import logged_in
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, STEADY, Cluster
+from tests.support.waiting import HANG_S, wait_for
+
+pytestmark = pytest.mark.integration
+
+EVENTS = ("restart", "restore", "recovery", "rollback")
+# It prints each body, and the reason of the error that ends it. It acks those of the queue "jobs" on a line of input.
+CONSUMER = """
+import sys, sybline
+url, queue, reader = sys.argv[1:]
+options = {} if queue == "jobs" else {"start": "first", "reader": reader}
+try:
+    with sybline.connect(url).blocking() as broker, broker.consume(queue, **options) as consumer:
+        held = []
+        for message in consumer:
+            print(message.body.decode(), flush=True)
+            if options:
+                message.ack()
+            elif message.body.startswith(b"lost"):
+                held.append(message)
+            elif message.body == b"new-14":
+                for each in held:
+                    each.ack()
+                message.ack()
+                break
+except sybline.BrokerError as error:
+    print(error.reason, flush=True)
+"""
+
+
+def labels(label: str, count: int) -> list[str]:
+    return [f"{label}-{number}" for number in range(count)]
+
+
+class Disaster:
+    """A member that is saved, and later goes back to that moment. After a restart, it has lost nothing."""
+
+    def __init__(self, cluster: Cluster, event: str) -> None:
+        self.cluster, self.event, self.member = cluster, event, cluster[1]
+        self.url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{self.member.address}"
+        self._saved = cluster.directory / "saved"
+
+    async def save(self) -> None:
+        if self.event == "restore":
+            await Store(str(self._saved)).backup(self.cluster)
+        else:  # As a volume snapshot.
+            self.member.pause()
+            shutil.copytree(self.member.data_dir, self._saved)
+            self.member.resume()
+
+    async def strike(self) -> None:
+        self.member.kill()
+        if self.event != "restart":
+            shutil.rmtree(self.member.data_dir)
+        if self.event == "restore":
+            succeeded(await Store(str(self._saved)).restore(self.member))
+        elif self.event != "restart":
+            shutil.copytree(self._saved, self.member.data_dir)
+        if self.event == "recovery":
+            make_sole_voter(RealFiles(), read_survivor(RealFiles(), self.member.data_dir))
+        await self.cluster.start_and_wait()
+
+    @contextmanager
+    def consumer(self, python: Path | str, queue: str, reader: str = "") -> Iterator[tuple[Any, Path]]:
+        output = self.cluster.directory / f"{queue}-{reader}-{python == sys.executable}"
+        with output.open("w") as file:
+            process = subprocess.Popen([python, "-P", "-c", CONSUMER, self.url, queue, reader], stdout=file)
+        try:
+            yield process, output
+        finally:
+            process.kill()
+            process.wait()
+
+
+@asynccontextmanager
+async def facing(event: str, directory: Path) -> AsyncIterator[Disaster]:
+    with Cluster(directory, members=1, settings=STEADY, amqp=True) as cluster:
+        await cluster.start_and_wait()
+        yield Disaster(cluster, event)
+
+
+async def wait_for_line(output: Path, *lines: str) -> list[str]:
+    await wait_for(lambda: set(lines) & set(output.read_text().split()), what=f"{lines} in {output.name}")
+    return output.read_text().split()
+
+
+async def publish(broker: sybline.Broker, key: str, label: str, count: int) -> None:
+    for each in labels(label, count):
+        await broker.publish(key, each.encode())
+
+
+@pytest.mark.parametrize("event", EVENTS)
+async def test_running_clients_skip_no_message_and_ack_no_other_one(tmp_path: Path, event: str) -> None:
+    # A member cannot tell a rollback for a released reader.
+    pythons = [sys.executable] + [releases.installed(releases.TENTH).python] * (event != "rollback")
+    async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", key="all", queue_type="stream")
+        await broker.create_queue("jobs", key="all")
+        with ExitStack() as stack:
+            named = [
+                stack.enter_context(disaster.consumer(each, "ledger", f"r{at}")) for at, each in enumerate(pythons)
+            ]
+            unnamed = [stack.enter_context(disaster.consumer(each, "ledger")) for each in pythons]
+            worker = stack.enter_context(disaster.consumer(sys.executable, "jobs"))
+            everybody = [*named, *unnamed, worker]
+            await publish(broker, "all", "saved", 3)
+            for _, output in everybody:
+                await wait_for_line(output, "saved-2")
+            await disaster.save()
+            await publish(broker, "all", "lost", 10)
+            for process, output in everybody:
+                await wait_for_line(output, "lost-9")
+                process.send_signal(signal.SIGSTOP)  # The sender is back first.
+            await disaster.strike()
+            await publish(broker, "all", "new", 15)  # Its producer has numbers that the cluster has lost.
+            for process, _ in everybody:
+                process.send_signal(signal.SIGCONT)
+            for each in everybody:
+                lines = await wait_for_line(each[1], "new-14", "HISTORY_CHANGED")
+                fails = each in unnamed and event != "restart"
+                expected = ["HISTORY_CHANGED"] if fails else labels("new", 15)
+                assert [line for line in lines if not line.startswith(("saved", "lost"))] == expected, each[1].name
+            await wait_for(lambda: worker[0].poll() is not None, what="the end of the worker")
+        async with await logged_in(disaster.member.address) as client:
+            left = [each.decode() for each in await client.drain("jobs")]
+        assert sorted(each for each in left if each.startswith("new")) == sorted(labels("new", 14))
+
+
+@pytest.mark.parametrize("event", EVENTS)
+async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str) -> None:
+    async def call(method: str, request: Any) -> Any:
+        address = disaster.member.address
+        stub = messaging_pb2_grpc.MessagingStub if method == "FetchMessages" else queues_pb2_grpc.QueuesStub
+        async with await logged_in(address) as client, open_channel(address, CHANNEL_OPTIONS, None) as channel:
+            return await getattr(stub(channel), method)(request, metadata=client.metadata, timeout=HANG_S)
+
+    async def take_cursors() -> list[tuple[str, Any]]:
+        fetch = messaging_pb2.FetchMessagesRequest(queue="ledger", stream=streams_pb2.StreamOptions(start="first"))
+        find, runs = queues_pb2.FindMessagesRequest(name="jobs"), queues_pb2.FindJobRunsRequest(name="jobs")
+        fetch.cursor = (await call("FetchMessages", fetch)).cursor
+        find.cursor = (await call("FindMessages", find)).progress.first_cursor
+        runs.cursor = (await call("FindJobRuns", runs)).progress.first_cursor
+        return [("FetchMessages", fetch), ("FindMessages", find), ("FindJobRuns", runs)]
+
+    async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", key="all", queue_type="stream")
+        await broker.create_queue("jobs", key="all", job_history_ms=3_600_000)
+        await publish(broker, "all", "saved", 1)
+        shared = await take_cursors()
+        await disaster.save()
+        await publish(broker, "all", "lost", 1)
+        lost = await take_cursors()
+        await disaster.strike()
+        await publish(broker, "all", "new", 30)  # The log is longer than the lost one.
+        valid = {"restart": shared + lost, "rollback": shared}.get(event, [])
+        for method, request in valid + await take_cursors():
+            await call(method, request)
+        for method, request in (each for each in shared + lost if each not in valid):
+            with pytest.raises(grpc.aio.AioRpcError, match="cursor is from before a restore") as raised:
+                await call(method, request)
+            assert raised.value.code() is grpc.StatusCode.FAILED_PRECONDITION
+
+
+@pytest.mark.parametrize("event", ["restore", "recovery"])
+async def test_pending_ack_of_the_original_api_misses_the_message_that_reuses_its_position(
+    tmp_path: Path, event: str
+) -> None:
+    async def publish_and_fetch(label: str, count: int) -> dict[bytes, bytes]:
+        for each in labels(label, count):
+            await client.publish("jobs", each.encode())
+        return dict(await client.fetch("jobs", 100))
+
+    async with facing(event, tmp_path) as disaster:
+        async with await logged_in(disaster.member.address) as client:
+            await client.create_queue("jobs")
+            await client.publish("jobs", b"saved")
+            await disaster.save()
+            old = await publish_and_fetch("lost", 20)
+        await disaster.strike()
+        async with await logged_in(disaster.member.address) as client:
+            new = await publish_and_fetch("new", 20)
+            assert [old[each] for each in old.keys() & new.keys()] == [b"saved"]
+            reused = next(each for each in old.keys() - new.keys() if each[8:] in {other[8:] for other in new})
+            with pytest.raises(grpc.aio.AioRpcError) as raised:
+                await client.ack("jobs", reused)
+            assert raised.value.code() is grpc.StatusCode.NOT_FOUND
+            await client.batch_ack("jobs", list(new))
+
+
+@pytest.mark.parametrize(("scheme", "event"), [("amqp", "restore"), ("sybline", "rollback")])
+async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, scheme: str, event: str) -> None:
+    def revoke(label: str, count: int) -> None:
+        with connected_app(url) as app:
+            for each in labels(label, count):
+                app.control.revoke(each)
+
+    def follow(*position: Any) -> tuple[Any, list[bytes]]:
+        app, found = stack.enter_context(connected_app(url)), list[bytes]()
+        stream = open_stream(app, stack.enter_context(app.connection_for_read()))
+        stack.callback(stream.close)
+        stream.catch_up(found.append, *position)
+        return stream, found
+
+    def keys(found: list[bytes]) -> list[str]:
+        return [key.strip('"') for each in found for key in records.decode_record(each)[0]]
+
+    async with facing(event, tmp_path) as disaster:
+        url = disaster.cluster.amqp_url(1) if scheme == "amqp" else disaster.url
+        with ExitStack() as stack:
+            revoke("saved", 1)
+            await disaster.save()
+            revoke("lost", 2)
+            stream, running = follow(0)
+            position = stream.next_offset, stream.last_record
+            assert follow(*position)[1] == []
+            if scheme == "amqp":
+                stack.close()
+            await disaster.strike()
+            revoke("new", 3)
+            assert keys(follow(*position)[1]) == ["saved-0", *labels("new", 3)]
+            if scheme == "sybline":  # Its consumer reconnects by itself.
+                await wait_for(lambda: set(labels("new", 3)) <= set(keys(running)), what="the new revocations")
