@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from sybline.amqp import connection, grace
 from sybline.state_machine import commands as c
@@ -52,6 +53,14 @@ async def test_successor_gets_the_same_deliveries_and_fences_the_earlier_connect
     later.send("basic.reject", delivery_tag=2, requeue=True)
     await later.call("queue.declare", queue=RESUME, passive=True, arguments={"release": [3]})
     assert await drain(await member.channel()) == [b"unstarted"]  # Only the release has cost no attempt.
+
+
+async def test_receipt_differs_in_a_history_that_repeats_the_id_and_the_time(member: Amqp) -> None:
+    _, jobs = await start_jobs(member, b"job")
+    state = member.api.log.machine._state
+    state.term_starts = tuple(structs.replace(each, origin=each.origin + 1) for each in state.term_starts)
+    [other] = receipts(await fetch_resumed(await connect(member, 1, connections=[0])))
+    assert other != receipts(jobs)[0]
 
 
 async def test_next_successor_finds_the_leases_whether_or_not_the_last_response_arrived(member: Amqp) -> None:

@@ -292,6 +292,10 @@ class PublishStream:
             # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
             # could create duplicates.
             outcome = Rejected(outcome.reason, values=(self._confirmed, *outcome.values[1:]))
+        elif outcome.reason is Reason.FRAME_MISSING and int(outcome.values[0]) < int(outcome.values[1]):
+            # A stream begins with the first unconfirmed frame. So its predecessor was confirmed in a history that is
+            # lost (T-17), and no resend would bring it.
+            outcome = Rejected(outcome.reason, values=(0, *outcome.values[1:]))
         return rejection_error(outcome)
 
 
