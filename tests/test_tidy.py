@@ -185,6 +185,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/application/consuming.py",  # Likewise.
         "broker/src/sybline/dramatiq/broker.py",  # It keeps the running job, and raises the error again.
         "broker/src/sybline/dramatiq/orphans.py",  # It logs the error of a backend.
+        "broker/src/sybline/client/job_resuming.py",  # It retries, and then logs the error.
         "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/replication/state_check.py",

@@ -50,6 +50,16 @@ def test_delivery_after_a_loss(new_channel, ends_after_the_loss, verdict, receip
     assert sent == [outcome]
 
 
+def test_older_verdict_on_a_channel_that_is_lost_later_does_not_replace_an_ack(new_channel) -> None:
+    leases, first, second, sent = WorkerLeases(), new_channel(), new_channel(), []
+    leases.settle(leases.receive(first, "m:1", lambda *_: None), "release")
+    leases.settle(leases.receive(second, "m:2", lambda *_: None), "ack")
+    leases.lose(second)
+    leases.lose(first)
+    leases.receive(new_channel(), "m:2", lambda each, _: sent.append(each), is_resumed=True)
+    assert sent == ["ack"]
+
+
 def test_running_job_acks_each_of_its_open_deliveries_with_its_error(new_channel) -> None:
     leases, lost, current, sent = WorkerLeases(), new_channel(), new_channel(), []
     lease = leases.receive(lost, "m:1", lambda *_: sent.append("lost"))

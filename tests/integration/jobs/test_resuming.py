@@ -192,6 +192,22 @@ async def test_prefetched_jobs_start_once_without_a_failed_attempt(tmp_path: Pat
         assert (scene.starts, await scene.broker.count_jobs(scene.letters)) == (dict.fromkeys("abcdef", 1), 0)
 
 
+async def test_jobs_start_once_while_the_pool_replaces_its_processes(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("GRACE", "1m")
+    flags, names = "--max-tasks-per-child 1 --prefetch-multiplier 4 --without-mingle", [f"job{at}" for at in range(150)]
+    async with working(tmp_path, "prefork", flags=flags) as scene:
+        for name in names:
+            (tmp_path / name).touch()
+        await scene.broker.update_queue("jobs", paused=True)
+        await scene.app.run(f"for name in {names}: send(name)")
+        await scene.broker.update_queue("jobs", paused=False)
+        for count in range(10, 150, 20):
+            await scene.app.wait(lambda count=count: len(scene.starts) >= count, f"{count} jobs have started")
+            scene.path.reset()
+        await scene.app.wait_until_empty(scene.broker)
+        assert scene.starts == dict.fromkeys(names, 1)
+
+
 @pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
 async def test_reset_starts_no_second_copy_in_the_same_worker(tmp_path: Path, kind: str, monkeypatch) -> None:
     monkeypatch.setenv("ATTEMPTS", "5")

@@ -353,6 +353,8 @@ class ChannelConsumers:
         closing = [each for each in self._open if not (spares_resumable and self._is_taken_over(each))]
         for owner in closing:
             self._cancel(owner, notifies=False)
+        for owner in self.active.values():  # Celery would take a spared one for a worker with the same name.
+            self._context.directory.unregister_push_consumer(owner.consumer.key, owner.consumer.holder.consumer)
         return [self._close(owner, is_broken=is_broken or self.has_timed_out) for owner in closing]
 
     def _is_taken_over(self, owner: AmqpConsumer) -> bool:

@@ -38,13 +38,13 @@ USED: Final = {
         "kombu.pidbox:Node": "handle_message(body,*) listen(channel,callback)",
         "amqp:Channel": "basic_ack(delivery_tag,multiple,*) basic_reject(delivery_tag,requeue,*)",
         "celery.concurrency.prefork:TaskPool": "_pool",
-        "celery.concurrency.asynpool:AsynPool": "_cache _busy_workers _write_to",
+        "celery.concurrency.asynpool:AsynPool": "_cache _active_writers _writer _scheduled_for",
         "billiard.pool:ApplyResult": "_accepted",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
         "send_event(type,*) _apply_result",
         "celery.worker.consumer:Consumer": "__init__(on_task_request,*) _schedule_bucket_request(bucket) "
-        "on_close() on_connection_error_after_connected(exc) Blueprint "
+        "on_close() on_connection_error_after_connected(exc) Blueprint _maximum_prefetch_restored "
         "ensure_connected(conn) cancel_task_queue(queue) register_with_event_loop(hub) call_soon(p,*) "
         "on_unknown_task(body,message,exc) on_invalid_task(body,message,exc) on_decode_error(message,exc)",
     },

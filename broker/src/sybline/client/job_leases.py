@@ -24,7 +24,7 @@ _UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this 
 class Lease:
     """A message that the worker has received."""
 
-    __slots__ = ("carriers", "error", "job", "message", "receipt", "verdict", "was_sent")
+    __slots__ = ("carriers", "error", "job", "message", "receipt", "settled_at_s", "verdict", "was_sent")
 
     def __init__(self, receipt: str) -> None:
         self.receipt, self.message = receipt, _message_of(receipt)
@@ -34,6 +34,7 @@ class Lease:
         self.error = ""
         self.verdict: Verdict | None = None
         self.was_sent = False
+        self.settled_at_s = 0.0
 
     def is_on(self, channel: "LeaseChannel | None") -> bool:
         """Return whether the member counts it among the unacked messages of this channel."""
@@ -105,13 +106,14 @@ class WorkerLeases:
         settle(lease.verdict or "release", lease.error)
         return None
 
-    def settle(self, lease: Lease, verdict: Verdict) -> None:
+    def settle(self, lease: Lease, verdict: Verdict, error: str = "") -> None:
         """Send a verdict now, or when its message is delivered again. Only the first one counts."""
         with self._lock:
             if lease.verdict is not None:
                 return
             carriers, lease.carriers, lease.job = lease.carriers, [], None
-            lease.verdict, lease.was_sent, self.settled_at_s = verdict, bool(carriers), monotonic()
+            lease.verdict, lease.was_sent, lease.error = verdict, bool(carriers), error or lease.error
+            self.settled_at_s = lease.settled_at_s = monotonic()
             del self._open[lease.message]
             if carriers:
                 self._remember(carriers[-1][0], lease)
@@ -145,7 +147,9 @@ class WorkerLeases:
             channel.recent.popleft()
 
     def _keep_unconfirmed(self, leases: Iterable[Lease]) -> None:
-        self._unconfirmed.update((each.message, each) for each in leases)
+        for lease in leases:  # Another channel may have a later run of the same message.
+            if self._unconfirmed.get(lease.message, lease).settled_at_s <= lease.settled_at_s:
+                self._unconfirmed[lease.message] = lease
         while len(self._unconfirmed) > _UNCONFIRMED_PER_RECENT * self._recent_max:
             self._unconfirmed.popitem(last=False)
 

@@ -177,15 +177,11 @@ class Resumer:
                 with self.connecting(), Send(2 * connect_s):  # One member gets half of a send's time.
                     connection = self._connect()
                 self._serve(connection)
-            except RefusedError as error:
-                self._refusals += 1
-                if self._refusals >= _REFUSALS_MAX:
-                    log.warning("This worker cannot resume its jobs: %s", error)
-                    self._needed_until_s = self._refusals = 0
-                    self._forget(list(self._lost))
             except (OSError, SendTimeoutError) as error:
                 self._refusals = 0
                 log.debug("No member could resume the jobs of this worker yet: %r", error)
+            except Exception as error:  # noqa: BLE001 - not even an application's hook may end resuming for good
+                self._on_refusal(error)
             with self._lock:
                 if self._has_exited or not self._lost:
                     self._thread = None
@@ -193,6 +189,13 @@ class Resumer:
             self._wake.clear()
             self._wake.wait(_PAUSE_S)
         if self._has_exited:
+            self._forget(list(self._lost))
+
+    def _on_refusal(self, error: Exception) -> None:
+        self._refusals += 1
+        if self._refusals >= _REFUSALS_MAX:
+            log.warning("This worker cannot resume its jobs: %s", error, exc_info=not isinstance(error, RefusedError))
+            self._needed_until_s = self._refusals = 0
             self._forget(list(self._lost))
 
     def _serve(self, connection: ResumingConnection) -> None:

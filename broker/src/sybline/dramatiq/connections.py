@@ -65,7 +65,7 @@ class ConnectionWatch:
         self.address = _address(inner.params)
         self.keeps_socket = False  # A successor takes the leases over, and then ends the socket.
         self._watch = SilenceWatch(self.address, ping)
-        self._received, self._unwritten = inner.bytes_received, 0
+        self._received, self._unwritten, self._ticked_at_s = inner.bytes_received, 0, time.monotonic()
         inner.add_on_connection_blocked_callback(partial(self._set_blocked, True))
         inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))
         inner.ioloop.call_later(job_failover.SENDER_TICK_S, self._tick)
@@ -98,8 +98,11 @@ class ConnectionWatch:
         elif inner.bytes_received != self._received:
             self._watch.on_frame()
         self._received, self._unwritten = inner.bytes_received, unwritten
+        # A consumer's loop never pauses, but busy actors make its ticks late.
+        before_s, self._ticked_at_s = self._ticked_at_s, time.monotonic()
+        waited_s = self._ticked_at_s - before_s if self.keeps_socket else job_failover.SENDER_TICK_S
         try:
-            self._watch.check(job_failover.SENDER_TICK_S, current_send.get())
+            self._watch.check(waited_s, current_send.get())
         except (ConnectionError, SendTimeoutError) as error:
             self.terminate(str(error))
         else:

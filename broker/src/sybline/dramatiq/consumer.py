@@ -1,7 +1,7 @@
 """Extends dramatiq's consumer: messages keep their headers, unknown actors return later, and nacks have error texts."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from copy import copy
 from functools import partial
 from time import monotonic
@@ -13,6 +13,7 @@ from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
+from sybline.client.job_leases import Verdict
 from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
 from sybline.jobs import unknown_jobs
 from sybline.jobs.endings import Ending, flags_of, with_ending
@@ -45,7 +46,7 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
     def __next__(self) -> Any:
         if (message := self._receive()) is None:
             return None
-        message.sybline_headers = self._delivery[1].headers or {}
+        message.sybline_headers, message.sybline_channel = self._delivery[1].headers or {}, self.channel
         if UNIQUE_EXPIRES_HEADER in message.sybline_headers and remaining_age_ms(self.broker, message) == 0:
             message.sybline_headers = without_key(message.sybline_headers)  # A later call may have it by now.
         # A program that only moves messages need not know their actors, and neither does a delay queue's consumer.
@@ -71,15 +72,11 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             raise ConnectionClosed(lost) from None
         except AMQPChannelError as failure:
             log.warning("The actor %s is unknown, and its message cannot be delayed: %r", message.actor_name, failure)
-            self.connection.call_later(unknown_jobs.HOLD_S, partial(self._requeue, message))
+            self.connection.call_later(unknown_jobs.HOLD_S, partial(self._settle, message, "requeue"))
         else:
             log.warning("The actor %s is unknown, so its message returns in %g s", message.actor_name, delay_s)
             self.ack(message)
         return True
-
-    def _requeue(self, message: Any) -> None:
-        self.known_tags.discard(message._tag)
-        self.channel.basic_nack(message._tag)
 
     def _count_ready(self) -> int:
         return int(self.channel.queue_declare(self.queue_name, passive=True).method.message_count)
@@ -94,32 +91,52 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._copy_channel.basic_publish("", self.queue_name, body, properties, mandatory=True)
 
     def ack(self, message: Any) -> None:
-        self._explain(message, self._describe_error(message, is_ack=True))
-        self._inner.ack(message)
+        self._settle(message, "ack", _with_own_ending("", message))
 
     def nack(self, message: Any) -> None:
-        self._nack(message, self._describe_error(message))
-
-    def _describe_error(self, message: Any, *, is_ack: bool = False) -> str:
-        has_text = self.broker.send_exceptions and message._exception is not None and not is_ack
-        ending = vars(message).get("sybline_ending", Ending.USUAL)
-        return with_ending(describe_error(message._exception) if has_text else "", ending)
-
-    def _nack(self, message: Any, text: str) -> None:
-        self._explain(message, text)
-        self._inner.nack(message)
-
-    def _explain(self, message: Any, text: str) -> None:
-        if text and message._tag in self.known_tags:
-            arguments = extensions.error_arguments(message._tag, text, *flags_of(text))
-            declare = partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
-            try:
-                self.connection.add_callback_threadsafe(declare)
-            except AMQPConnectionError as error:
-                raise ConnectionClosed(error) from None
+        has_text = self.broker.send_exceptions and message._exception is not None
+        text = describe_error(message._exception) if has_text else ""
+        self._settle(message, "reject", _with_own_ending(text, message))
 
     def requeue(self, messages: Any) -> None:
+        """Give up the messages that have not started. The end of their connection requeues them."""
+        messages = list(messages)
+        for each in messages:
+            self._settle(each, "release")
         self._inner.requeue(messages)
+
+    def _settle(self, message: Any, verdict: Verdict, error: str = "") -> None:
+        """Dramatiq passes each message to its queue's latest consumer, on whose channel the tag may be another's."""
+        if (settle := getattr(message, "sybline_settle", None)) is not None:
+            settle(verdict, error)
+        elif getattr(message, "sybline_channel", self.channel) is self.channel:
+            self._send(message, verdict, error)
+        elif verdict != "release":
+            log.warning("The connection of the message %s was lost, so it may run again", message.message_id)
+
+    def _send(self, message: Any, verdict: Verdict, error: str) -> None:
+        if error and message._tag in self.known_tags:
+            arguments = extensions.error_arguments(message._tag, error, *flags_of(error))
+            self._call_in_loop(
+                partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
+            )
+        if verdict == "ack":
+            self._inner.ack(message)
+        elif verdict == "reject":
+            self._inner.nack(message)
+        elif verdict == "requeue":
+            self.known_tags.discard(message._tag)
+            self._call_in_loop(partial(self.channel.basic_nack, message._tag))
+
+    def _call_in_loop(self, call: Callable[[], object]) -> None:
+        try:
+            self.connection.add_callback_threadsafe(call)
+        except AMQPConnectionError as error:
+            raise ConnectionClosed(error) from None
 
     def close(self) -> None:
         self._inner.close()
+
+
+def _with_own_ending(error: str, message: Any) -> str:
+    return with_ending(error, vars(message).get("sybline_ending", Ending.USUAL))

@@ -52,7 +52,6 @@ class ResumableConsumer(ActorConsumer):
             if (job := lease.job) and not job.is_queued:
                 self._leases.settle(lease, "release")
 
-    # --- deliveries ---
     def __next__(self) -> Any:
         with self._watching():
             if self._earlier:
@@ -70,51 +69,21 @@ class ResumableConsumer(ActorConsumer):
             self.channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, arguments={"slots": slots})
 
     def _receive(self) -> Any:
-        message = super()._receive()
-        if (
-            message is None
-            or (receipt := (self._delivery[1].headers or {}).pop(extensions.RECEIPT_HEADER, None)) is None
-        ):
+        if (message := super()._receive()) is None:
+            return None
+        if (receipt := (self._delivery[1].headers or {}).pop(extensions.RECEIPT_HEADER, None)) is None:
             return message
-        if (lease := self._leases.receive(self._leased, receipt, partial(self._send, message))) is None:
+        if (lease := self._leases.receive(self._leased, receipt, partial(self._send_or_lose, message))) is None:
             return None
         message.sybline_lease, lease.job = lease, _Job(self.queue_name)
+        message.sybline_settle = partial(self._leases.settle, lease)
         return message
 
-    # --- verdicts ---
-    def ack(self, message: Any) -> None:
-        self._settle(message, "ack", "")
-
-    def _nack(self, message: Any, text: str) -> None:
-        self._settle(message, "reject", text)
-
-    def _requeue(self, message: Any) -> None:
-        self._settle(message, "requeue", "")
-
-    def _settle(self, message: Any, verdict: Verdict, error: str) -> None:
-        if (lease := getattr(message, "sybline_lease", None)) is None:
-            self._send(message, verdict, error)
-        else:
-            lease.error = error
-            self._leases.settle(lease, verdict)
-
-    def _send(self, message: Any, verdict: Verdict, error: str) -> None:
+    def _send_or_lose(self, message: Any, verdict: Verdict, error: str) -> None:
         try:
-            if verdict == "ack":
-                super().ack(message)
-            elif verdict == "reject":
-                super()._nack(message, error)
-            elif verdict == "requeue":
-                self.connection.add_callback_threadsafe(partial(super()._requeue, message))
-        except (AMQPError, ConnectionClosed):  # The verdict is sent again on another connection.
+            self._send(message, verdict, error)
+        except ConnectionClosed:  # The verdict is sent again on another connection.
             self._resumer.lose(self._leased)
-
-    def requeue(self, messages: Any) -> None:
-        """Give up the messages that have not started. The end of their connection requeues them."""
-        messages = list(messages)
-        for each in messages:
-            self._settle(each, "release", "")
-        super().requeue(messages)
 
     def close(self) -> None:
         """Close the connection only once it has nothing left that another one must resume."""

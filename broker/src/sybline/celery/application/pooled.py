@@ -2,10 +2,14 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Final
 
 from celery.concurrency.asynpool import AsynPool
 from celery.worker import state
+
+from sybline.celery.links import lease_of
+
+_EXIT_S: Final = 1.0
 
 
 def list_pooled() -> set[Any]:
@@ -15,23 +19,42 @@ def list_pooled() -> set[Any]:
 
 @contextmanager
 def keeping_pooled(consumer: Any) -> Iterator[None]:
-    """Undo what a block with Celery's `on_close` does to the tasks that run anyway. Their ends would get no ack.
-
-    Only prefork can drop a waiting task. It also drops one that is on its way to a process, and before Celery 5.6 all.
-    """
+    """Keep a block with Celery's `on_close` from dropping the tasks that run anyway. Their ends would get no ack."""
     requests = [each for each in list_pooled() if each.hostname == consumer.hostname]
     pool = getattr(consumer.pool, "_pool", None)
-    jobs = dict(pool._cache) if isinstance(pool, AsynPool) else {}
-    yield
-    if isinstance(pool, AsynPool):
-        running = {number: job for number, job in jobs.items() if _is_with_process(job)}
-        pool._cache.update(running)
-        pool._busy_workers.update(each._write_to.inqW_fd for each in running.values() if each._write_to)
-        requests = [each for each in requests if each._apply_result and each._apply_result() in running.values()]
+    if not isinstance(pool, AsynPool):
+        yield
+    else:
+        requests = [each for each in requests if each._apply_result is not None]  # The others wait for a semaphore.
+        is_resumed = any(lease_of(each.message) for each in requests)
+        with _without_flush(consumer, pool) if is_resumed else _keeping_accepted(pool):
+            yield
+        requests = [each for each in requests if each._apply_result() in pool._cache.values()]
     for request in requests:
         if request in state.active_requests or not request.time_start:
             state.task_reserved(request)
 
 
-def _is_with_process(job: Any) -> bool:
-    return not job.ready() and bool(job._accepted or (job._write_to and job._write_to._is_alive()))
+@contextmanager
+def _without_flush(consumer: Any, pool: Any) -> Iterator[None]:
+    """The flush of prefork forgets the tasks that no process has reported yet, although some are in its pipe."""
+    own, consumer.pool = consumer.pool, None
+    try:
+        yield
+    finally:
+        consumer.pool = own
+    # The next loop would fail on a process whose exit the last one has noticed, but which is not reaped yet.
+    for process in [each for each in pool._pool if getattr(each, "_sentinel_poll", True) is None]:
+        process.join(_EXIT_S)
+    pool.maintain_pool()
+    for job in tuple(pool._cache.values()):  # The loop has dropped its writers, and a large task may be half written.
+        if (writer := getattr(job, "_writer", lambda: None)()) in pool._active_writers:
+            consumer.hub.add_writer(job._scheduled_for.inqW_fd, writer)
+
+
+@contextmanager
+def _keeping_accepted(pool: Any) -> Iterator[None]:
+    """Before Celery 5.6, the flush also forgets the running tasks, which would keep their slots."""
+    jobs = dict(pool._cache)
+    yield
+    pool._cache.update({number: job for number, job in jobs.items() if job._accepted and not job.ready()})

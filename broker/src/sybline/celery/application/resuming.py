@@ -1,17 +1,20 @@
 """Lets the tasks of a worker with `setup` outlast its `amqp://` connection (ADR-0071)."""
 
 import logging
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
 from amqp.exceptions import AMQPError, RecoverableConnectionError
+from celery.exceptions import CPendingDeprecationWarning
 from celery.worker import state
 
 from sybline.amqp_codec import extensions
 from sybline.celery.application.locks import RetryingBlueprint
 from sybline.celery.application.pooled import keeping_pooled, list_pooled
+from sybline.celery.application.slots import reduces_prefetch
 from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, lease_of
@@ -30,6 +33,7 @@ class ResumingConsumer(StoppingConsumer):
     Blueprint: Any
     app: Any
     connection: Any
+    initial_prefetch_count: int
     unknown_tasks: UnknownTasks
 
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
@@ -71,6 +75,8 @@ class ResumingConsumer(StoppingConsumer):
             connection.watch.worker_limit_s = self.resumer.silence_s
             self._resumable = channel
             self.keepalive.start()
+            # Celery would advise cancelling tasks, as they "cannot be acknowledged", in the name of this module.
+            warnings.filterwarnings("ignore", category=CPendingDeprecationWarning, module=__name__)
             channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=self.resumer.arguments)
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
@@ -78,8 +84,10 @@ class ResumingConsumer(StoppingConsumer):
         return handle if channel is None else lambda message: handle(message) if channel.receive(message) else None
 
     def on_connection_error_after_connected(self, exc: Exception) -> None:
-        self._has_lost_connection = True
+        self._has_lost_connection, prefetch = True, self.initial_prefetch_count
         self._inherited.on_connection_error_after_connected(exc)
+        if not reduces_prefetch(self.app):  # Celery 5.3 lacks that setting, and its reduction can last for good.
+            self.initial_prefetch_count, self._maximum_prefetch_restored = prefetch, True
 
     def on_close(self) -> None:
         """Release the tasks that Celery drops, because it expects the broker to deliver them again."""

@@ -108,5 +108,5 @@ class Slots:
 
 
 def reduces_prefetch(app: Any) -> bool:
-    """Return whether Celery itself lowers the prefetch after a reconnect, as it always does before 5.4."""
-    return bool(app.conf.get("worker_enable_prefetch_count_reduction", True))
+    """Return whether the application wants Celery to lower the prefetch after a reconnect."""
+    return bool(app.conf.get("worker_enable_prefetch_count_reduction", False))
