@@ -1,5 +1,5 @@
 # Scales the Deployment `worker` by the backlog of the SyblineQueue `orders` in the same namespace. It needs KEDA in the
-# namespace `keda`, and no credentials. See docs/autoscaling.md.
+# namespace `keda`, and no credentials. The scheduler uses your Secret `worker`. See docs/autoscaling.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

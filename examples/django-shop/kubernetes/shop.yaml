@@ -1,4 +1,4 @@
-# The shop's broker, queue, user and workers. docs/tutorials/kubernetes.md builds the image and applies this file.
+# The shop's broker, queues, user and workers. docs/tutorials/kubernetes.md builds the image and applies this file.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineCluster
 metadata:
@@ -7,7 +7,7 @@ spec:
   amqp:
     enabled: true
 ---
-# The workers add the job defaults and the dead-letter queue shop-dlq. They declare their other queues themselves.
+# The workers add the job defaults and the dead-letter queue shop-dlq. They declare the queue exports themselves.
 apiVersion: sybline.io/v1alpha1
 kind: SyblineQueue
 metadata:
@@ -15,6 +15,15 @@ metadata:
 spec:
   cluster: {name: shop}
   type: classic        # as Celery declares it
+---
+# autoscaling.yaml needs a resource for each queue that it watches.
+apiVersion: sybline.io/v1alpha1
+kind: SyblineQueue
+metadata:
+  name: payments
+spec:
+  cluster: {name: shop}
+  type: classic
 ---
 # The user can neither delete nor purge the queues, and cannot read their dead letters.
 apiVersion: sybline.io/v1alpha1
