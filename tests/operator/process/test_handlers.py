@@ -177,6 +177,31 @@ async def test_watch_restarts_after_an_error(stub: WatchedStub, monkeypatch: pyt
         await asyncio.gather(watching, return_exceptions=True)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("path", ["/apis", CLUSTERS.format("here")])
+@pytest.mark.parametrize("status", [400, 401, 404])
+async def test_rejected_requests_are_repeated(
+    stub: WatchedStub, monkeypatch: pytest.MonkeyPatch, path: str, status: int
+) -> None:
+    monkeypatch.setattr(limits, "WATCH_RESTART_S", 0.01)
+    cluster = {"metadata": {"name": "orders", "namespace": "here", "uid": "1"}}
+    stub.objects[CLUSTERS.format("here")]["items"] = [cluster]
+    errors = [(status, {"code": status})] * 5
+    stub.instead = lambda _, asked: errors.pop() if errors and asked == path else None
+    reconciled: list[str] = []
+    queue = ReconcileQueue(lambda _, name: reconciled.append(name), Metrics())
+    watching = asyncio.create_task(handlers.watch(queue, ("here",), identity="test"))
+    try:
+        async with asyncio.timeout(HANG_S):
+            while not reconciled:
+                assert not watching.done()
+                await asyncio.sleep(0.01)
+    finally:
+        watching.cancel()
+        await asyncio.gather(watching, return_exceptions=True)
+    assert not errors
+
+
 WATCHES = """
 import asyncio
 from kopf._cogs.clients import watching

@@ -7,16 +7,16 @@ because kopf's create, update and delete handlers store their state in the watch
 import asyncio
 import os
 import sys
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass, field
-from http import HTTPStatus
-from itertools import chain, repeat
+from dataclasses import dataclass, field, replace
+from itertools import chain, count, repeat
 from typing import Any, Final
 
+import aiohttp
 import kopf
 import structlog
-from kopf._cogs.clients import watching  # private: see `_restart_after_errors`
+from kopf._cogs.clients import errors, scanning, watching  # private: see `_restart_after_errors`
 
 from sybline_operator import limits
 from sybline_operator.names import BACKUP_KIND, CLUSTER_LABEL, GROUP, PLURAL, VERSION, plural
@@ -26,6 +26,8 @@ from sybline_operator.topology.resources import KINDS
 
 log = structlog.get_logger(__name__)
 STUCK: Final = 4  # exit status
+# A ValueError is a response that is not JSON, such as the error page of a proxy.
+_API_ERRORS: Final = (errors.APIError, watching.WatchingError, aiohttp.ClientError, TimeoutError, ValueError)
 # Changes of these kinds start a reconcile. Each kind is named with its group. Otherwise kopf starts only when every API
 # group has listed its kinds, so a group that is down, such as metrics.k8s.io, would stop it from starting.
 CHILDREN: Final = (
@@ -46,6 +48,7 @@ class Memo:
     queue: ReconcileQueue
     topology: TopologyController | None = None
     is_over: asyncio.Event = field(default_factory=asyncio.Event)  # the queue has stopped
+    logins: Iterator[int] = field(default_factory=count)
 
 
 async def watch(
@@ -78,25 +81,54 @@ async def _exit_if_stuck(is_over: asyncio.Event) -> None:
 
 
 def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Callable[..., AsyncIterator[Any]]:
-    """Wrap kopf's watch so that it restarts after any error from the API server.
+    """Wrap kopf's list and watch of one kind, so that both begin anew after any error from the API server.
 
-    kopf restarts only after 410 Gone. Any other error stops the whole operator, for example while etcd has no leader,
-    and no setting changes that.
+    kopf retries only some errors. Any other stops the whole operator, for example while etcd has no leader or after the
+    deletion of a CRD, and no setting changes that.
     """
 
-    async def watch_with_restarts(**asked: Any) -> AsyncIterator[Any]:
-        async with aclosing(watch_objects(**asked)) as news:  # type: ignore[type-var]  # it is a generator
-            async for event in news:
-                if event["type"] == "ERROR" and event["object"].get("code") != HTTPStatus.GONE:
-                    log.warning("watch_begins_anew", resource=str(asked["resource"]), reason=str(event["object"]))
-                    await asyncio.sleep(limits.WATCH_RESTART_S)
-                    event = {"type": "ERROR", "object": {**event["object"], "code": HTTPStatus.GONE}}
-                yield event
+    async def watch_until_error(**asked: Any) -> AsyncIterator[Any]:
+        try:
+            async with aclosing(watch_objects(**asked)) as news:  # type: ignore[type-var]  # it is a generator
+                async for event in news:
+                    yield event
+        except _API_ERRORS as error:  # kopf calls this function again when it has ended.
+            log.warning("watch_begins_anew", resource=str(asked["resource"]), reason=repr(error))
+            await asyncio.sleep(limits.WATCH_RESTART_S)
 
-    return watch_with_restarts
+    return watch_until_error
 
 
-watching.watch_objs = _restart_after_errors(watching.watch_objs)
+def _retry_after_errors(scan: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
+    """Wrap kopf's discovery of kinds in the same way."""
+
+    async def scan_with_retries(**asked: Any) -> Any:
+        while True:
+            try:
+                return await scan(**asked)
+            except _API_ERRORS as error:
+                log.warning("discovery_begins_anew", reason=repr(error))
+                await asyncio.sleep(limits.WATCH_RESTART_S)
+
+    return scan_with_retries
+
+
+watching.continuous_watch = _restart_after_errors(watching.continuous_watch)
+scanning.scan_resources = _retry_after_errors(scanning.scan_resources)
+
+
+@kopf.on.login(backoff=limits.WATCH_RESTART_S)
+async def log_in(memo: Memo, **asked: Any) -> kopf.ConnectionInfo | None:
+    """Read the credentials, at the start and after each 401.
+
+    kopf never uses rejected credentials again, although an API server that is starting may reject valid ones. Another
+    priority makes them count as new.
+    """
+    if number := next(memo.logins):
+        log.warning("login_begins_anew")
+        await asyncio.sleep(limits.WATCH_RESTART_S)
+    found = await asyncio.to_thread(kopf.login_via_client, **asked)
+    return found and replace(found, priority=number)
 
 
 class RetryDelays:
