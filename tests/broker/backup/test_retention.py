@@ -125,6 +125,17 @@ def test_pruning_without_the_encryption_key_needs_a_newer_verified_backup(reposi
     assert (prune(repository, 1).problems, indexes(repository)) == ([], [2])
 
 
+def test_a_command_gives_up_its_lock_after_its_machine_was_suspended(
+    repository: Repository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lock = StoreLock(repository.store, UID, "prune")
+    lock.acquire_or_renew()
+    later_ms = SystemClock().wall_ms() + LOCK_S["prune"] * 1000
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda _: later_ms)
+    with pytest.raises(BackupError, match="may have expired"):
+        lock.acquire_or_renew()
+
+
 def test_pruning_spares_the_chunks_of_a_running_backup_until_its_lock_expires(
     repository: Repository, tmp_path: Path
 ) -> None:

@@ -37,7 +37,7 @@ class StoreLock:
         self._kind = kind
         self._holder = secrets.token_hex(8)
         self._keys: list[str] = []  # All stay until the release, or a listing in between could miss the lock.
-        self._renewed_s = 0.0
+        self._renewed_s = self._renewed_wall_s = 0.0
 
     def acquire_or_renew(self) -> None:
         """Write the lock, or renew it if that is due.
@@ -45,14 +45,16 @@ class StoreLock:
         Raises:
             BackupError: the store failed, or this process was paused for so long that the lock may have expired.
         """
-        now_s = time.monotonic()
-        if self._keys and now_s - self._renewed_s > LOCK_S[self._kind] / 2:
+        now_s, wall_s = time.monotonic(), SystemClock().wall_ms() / 1000
+        # The monotonic clock stands still while the machine is suspended.
+        age_s = max(now_s - self._renewed_s, wall_s - self._renewed_wall_s)
+        if self._keys and age_s > LOCK_S[self._kind] / 2:
             raise BackupError(f"the backup store lock {self._keys[-1]} was not renewed in time and may have expired")
-        if not self._keys or now_s - self._renewed_s > LOCK_S[self._kind] / _RENEWALS:
+        if not self._keys or age_s > LOCK_S[self._kind] / _RENEWALS:
             key = f"{self._folder}/{self._kind}-{self._holder}-{len(self._keys)}{self._suffix}"
             self._store.put(key, b"")
             self._keys.append(key)
-            self._renewed_s = now_s
+            self._renewed_s, self._renewed_wall_s = now_s, wall_s
 
     def list_held(self, kind: Kind) -> set[str]:
         """Return the backup id that each held lock of this kind names. It is empty for a lock on all backups."""
