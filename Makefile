@@ -396,6 +396,9 @@ e2e-shop: EXTRA_IMAGE = shop release
 e2e-shop: sync  ## the Django shop through an upgrade, a deployment with a new periodic task, and a restart of its members; as e2e-crash
 	$(E2E) e2e-shop-here
 
+e2e-move: sync  ## a cluster moves to another namespace under a Celery load; LONG=1: a node dies with a backup's pod first
+	$(E2E) e2e-move-here
+
 e2e-api: sync
 	$(E2E) e2e-api-here
 
@@ -416,6 +419,9 @@ e2e-api-here:
 
 e2e-scenarios-here:
 	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
+
+e2e-move-here:
+	$(BIN)/python -m tests.e2e.move $(if $(LONG),--long)
 
 e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')

@@ -152,6 +152,7 @@ nav:
           - operations/damaged-data.md
           - operations/quorum-loss.md
           - operations/backup.md
+          - operations/move.md
           - operations/lost-access.md
           - operations/disk-snapshots.md
   - Reference:

@@ -58,7 +58,7 @@ jobs:
           echo "$GOBIN" >>"$GITHUB_PATH"
       - run: make sync
       - run: make base  # so that the images are tested on what releases are built on
-      - if: matrix.suite == 'long' || matrix.suite == 'crash'
+      - if: matrix.suite != 'workers'
         name: Install SeaweedFS, the S3 server of the backup scenarios
         run: |
           "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/s3" --override-channels -c conda-forge seaweedfs

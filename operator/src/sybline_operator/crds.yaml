@@ -1600,6 +1600,10 @@ spec:
                     description: Suspends the schedules.
                     type: boolean
                     default: false
+                  final:
+                    description: With spec.hibernate, disconnects all clients and takes a final backup, for a move. The cluster
+                      then wakes only if the annotation sybline.io/discard-final-backup has that backup's id.
+                    type: boolean
                   keep:
                     description: Number of backups to keep, scheduled and requested ones together. Those of a cluster that
                       this one was restored from are never deleted.
@@ -1933,6 +1937,23 @@ spec:
                     description: The effective spec.backup.maxAge. Absent without a schedule.
                     type: integer
                     format: int64
+                  schedule:
+                    description: Absent without a schedule, and during a hibernation.
+                    type: object
+                    properties:
+                      cron:
+                        description: The effective spec.backup.schedule.
+                        type: string
+                      timeZone:
+                        description: Its time zone.
+                        type: string
+                      suspended:
+                        description: Whether spec.backup.suspend is set.
+                        type: boolean
+                      since:
+                        description: When it last changed, or the cluster woke.
+                        type: string
+                        format: date-time
                   lastSuccess:
                     description: The last successful backup.
                     type: object
@@ -1993,6 +2014,20 @@ spec:
                       store:
                         description: Digest of the spec.backup.s3 that it used.
                         type: string
+              finalBackup:
+                description: While this is present, clients cannot connect.
+                type: object
+                properties:
+                  phase:
+                    description: Disconnecting, BackingUp or Completed.
+                    type: string
+                  since:
+                    description: When this phase began.
+                    type: string
+                    format: date-time
+                  id:
+                    description: Id of the completed backup, for spec.bootstrap.from.backup.
+                    type: string
               restoredFrom:
                 description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.
                 type: object

@@ -51,6 +51,8 @@ START_S: Final = 180.0  # for a pod to start: its volume is created, its image i
 # A first pod that has run this long without bootstrapping started before the seed existed.
 BOOTSTRAP_S: Final = 30.0
 RESTORE_RETRY_S: Final = 60.0  # A failed restore Job is replaced after this time.
+FINAL_BACKUP_RETRY_S: Final = 60.0  # The same for the Job of a final backup.
+SCHEDULE_DELAY_S: Final = 30.0  # A scheduled run whose Job does not exist after this time was missed.
 RECOVERY_OFFERED_AFTER_S: Final = 120.0  # without a quorum; until then, missing pods may come back
 RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not seen its order
 TOPOLOGY_ROUND_S: Final = 20.0  # Between two checks of a cluster's queues and users for drift.

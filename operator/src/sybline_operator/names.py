@@ -27,6 +27,8 @@ APPROVE_ANNOTATION: Final = "sybline.io/approve-restart"  # the template hash th
 RESTORE_ANNOTATION: Final = "sybline.io/restoring"  # on a claim that a restore has not filled yet
 NAMED_CLASS_ANNOTATION: Final = "sybline.io/named-class"  # on a claim whose class came from spec.storage.className
 STORE_ANNOTATION: Final = "sybline.io/store"  # on a Job: digest of the spec.backup.s3 that it uses
+FINAL_BACKUP_ANNOTATION: Final = "sybline.io/final-backup"  # on a claim: the id of the backup that replaces it
+DISCARD_FINAL_ANNOTATION: Final = "sybline.io/discard-final-backup"  # the id in status.finalBackup
 RECOVER_ANNOTATION: Final = "sybline.io/recover-quorum"  # the request in status.recovery
 RESET_ADMIN_ANNOTATION: Final = "sybline.io/reset-admin"  # any value other than status.adminReset
 

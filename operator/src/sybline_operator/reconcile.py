@@ -20,6 +20,7 @@ from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_stateful_set
+from sybline_operator.cluster.final_backup import FinalBackup
 from sybline_operator.cluster.given_definitions import DefinitionsFileCheck, read_definitions
 from sybline_operator.cluster.given_secrets import find_secret_problems
 from sybline_operator.cluster.idempotent_apply import (
@@ -184,6 +185,7 @@ class _Reconcile:
             summarise_template(wanted, configuration.settings_requiring_restart(wanted)),
         )
         self._recorder = EventRecorder(context.api, context.metrics, body, context.now)
+        self._final = FinalBackup(context.api, body, now=context.now(), record=self._patch_status_early)
         self._unwritten = ""  # why the API server could not write some objects
 
     def run(self) -> float:
@@ -210,6 +212,8 @@ class _Reconcile:
         """Repair the objects, plan, and take at most one step."""
         if self._body.get("status", {}).get("leader"):  # The rest may take seconds while a node is lost.
             self._patch_status_early({"leader": seen.leader})
+        if self._may_act:
+            self._advance_final_backup(seen)
         goal, pending = self._goal(seen)
         if self._may_act:
             seen = self._try_storage_class(goal, seen)
@@ -221,7 +225,7 @@ class _Reconcile:
             missing, children = [], self._child_conditions_while_suspended(seen)
         plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
         if self._may_act:
-            plan = self._restore(plan, seen)
+            plan = self._final.explain(self._restore(plan, seen))
         return _Outcome(seen, goal, pending, plan, children, *self._execute_step(plan, admin, seen))
 
     def _build_status(self, outcome: _Outcome, certificates: Report) -> tuple[Json, list[Condition]]:
@@ -260,6 +264,11 @@ class _Reconcile:
         if outcome.plan.step is None and self._may_act:
             status["phase"] = with_unready_reason(status["phase"], ready, is_done=outcome.plan.is_done)
         status["phase"] = with_memory_warning(status["phase"], facts)
+
+    def _advance_final_backup(self, seen: ObservedCluster) -> None:
+        self._final.advance(self._as_rolled_out(seen), seen)
+        if self._final.shuts_out_clients:  # The console stays stopped too, whatever the spec says by now.
+            self._wanted = replace(self._wanted, spec=self._wanted.spec.model_copy(update={"hibernate": True}))
 
     def _reset_admin(self, seen: ObservedCluster) -> ObservedCluster:
         reset = AdminReset(self._api, self._wanted, record=self._patch_status_early, notify=self._recorder.record_event)
@@ -362,7 +371,7 @@ class _Reconcile:
             may_share_nodes=spec.scheduling.topology_spread_constraints == [],
             recovery=annotations.get(RECOVER_ANNOTATION, ""),
         )
-        return goal, pending or move
+        return self._final.adjust_goal(goal), pending or move
 
     def _execute_step(self, plan: Plan, admin: BrokerAdmin | None, seen: ObservedCluster) -> tuple[str, str, bool]:
         """Execute the step. Return its message, its error, and whether the API server rejected it as invalid."""
@@ -482,7 +491,8 @@ class _Reconcile:
 
         `missing` holds the error messages about missing or invalid Secrets and definitions.
         """
-        errors = apply_services(self._api, self._wanted, is_open=may_accept_clients(self._wanted.spec.replicas, seen))
+        is_open = may_accept_clients(self._wanted.spec.replicas, seen) and not self._final.shuts_out_clients
+        errors = apply_services(self._api, self._wanted, is_open=is_open)
         errors += self._apply_objects(seen)
         if any(error.status == HTTPStatus.UNPROCESSABLE_ENTITY for error in errors):
             self._certain.add(Refusal.SPEC_REFUSED)
@@ -499,7 +509,7 @@ class _Reconcile:
         policy = wanted.spec.network_policy
         bodies = [disruption.service_account(wanted), network.peer_service(wanted), self._config_map(seen)]
         if policy.enabled:
-            bodies.append(network.network_policy(wanted))
+            bodies.append(network.network_policy(wanted, is_open=not self._final.shuts_out_clients))
         if needed is not None:
             bodies.append(disruption.disruption_budget(wanted, pods_needed=needed))
         writes: list[Callable[[], object]] = [partial(apply_if_changed, api, wanted.names, body) for body in bodies]

@@ -129,14 +129,15 @@ def build_cluster_status(
 def _with_hibernation(facts: list[Condition], seen: ObservedCluster, goal: Goal) -> list[Condition]:
     """Add the condition Hibernated. The absence of members that were stopped on purpose is not a problem."""
     reported = {fact.type: fact for fact in facts}
-    if not is_stopped(goal, seen):
+    if not (is_stopped(goal, seen) or goal.awaits_final_backup):
         is_waking = seen.was_asleep and not reported["Available"].is_true
         return [*facts, Condition(HIBERNATED, False, "Waking" if is_waking else AWAKE)]
     for kind in ("Available", "QuorumHealthy", "Degraded"):
         # This reason records that the Service has never been opened.
         if reported[kind].reason != TOO_FEW_VOTERS or not seen.bootstrapped_uid:
             reported[kind] = Condition(kind, False, HIBERNATED, "spec.hibernate is set")
-    return [*reported.values(), Condition(HIBERNATED, not seen.pods, "Stopping" if seen.pods else HIBERNATED)]
+    is_done = not (seen.pods or goal.awaits_final_backup)
+    return [*reported.values(), Condition(HIBERNATED, is_done, HIBERNATED if is_done else "Stopping")]
 
 
 # These refusals follow from another problem; Ready names that one.
@@ -288,7 +289,7 @@ def _phase(seen: ObservedCluster, plan: Plan, goal: Goal, last_error: str, done:
     if plan.waiting:
         return _truncate(f"Waiting: {plan.waiting}")
     if goal.hibernate:
-        return HIBERNATED
+        return _truncate("; ".join(filter(None, (HIBERNATED, plan.notice))))
     serving = f"{seen.serving_count} of {goal.replicas} members serve"
     notice = "a restart is pending" if plan.refusal is Refusal.RESTART_WAITS else plan.notice
     return _truncate(f"{serving}; {notice}") if notice else serving

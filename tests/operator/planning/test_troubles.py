@@ -20,7 +20,8 @@ from sybline_operator.planning.steps import SetReplicas
 from sybline_operator.planning.troubles import DegradedReason, list_cluster_problems
 from sybline_operator.reconcile import requeue_after_s
 from sybline_operator.status import Condition, build_cluster_status, member_rows
-from tests.operator.world import NAMES, own_status
+from tests.operator.planner_loop import settle
+from tests.operator.world import NAMES, World, own_status
 from tests.support.observed_clusters import members, well
 
 NOW = "2026-01-01T00:00:00Z"
@@ -415,3 +416,13 @@ def test_ready_member_is_queried_again_after_one_timeout() -> None:
     starts = replace(ready, name="orders-1", ip="10.2.0.1", ready=False)
     assert _fetch_member_statuses(cast(Any, admin), (ready, starts)) == {"orders-0": own_status(1)}
     assert answers == {1: [], 2: [None]}
+
+
+def test_a_terminating_member_is_named_with_its_finalizers() -> None:
+    world = World("a")
+    settle(world, Goal(3, "a"))
+    seen = world.observe()
+    held = replace(seen.pods[0], ready=False, terminating=True, finalizers=("example.com/hold",))
+    found = list_cluster_problems(replace(seen, pods=(held, *seen.pods[1:])), 3)
+    expected = f"{held.name}: it is terminating, and stays until these finalizers are removed: example.com/hold"
+    assert expected in [each.text for each in found]

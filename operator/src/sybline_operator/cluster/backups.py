@@ -20,6 +20,7 @@ from sybline_operator.cluster.idempotent_apply import (
 )
 from sybline_operator.cluster.jobs import ObservedJob, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.cluster.missed_backups import schedule_status, why_runs_were_missed
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
@@ -110,7 +111,9 @@ class Backups:
                 elif is_bootstrapped:
                     self._apply_cron_job(desired, [job for job in jobs if job.component == component])
         max_age_s = int(backup.max_age.total_seconds()) if backup.schedule else None
-        report = self._build_report(jobs, max_age_s, is_verified=bool(backup.verify_schedule))
+        is_scheduled = is_bootstrapped and not is_asleep
+        schedule = schedule_status(backup, self._before.get("schedule"), self._now) if is_scheduled else None
+        report = self._build_report(jobs, max_age_s, schedule, is_verified=bool(backup.verify_schedule))
         if not is_asleep:
             return report
         suspended = Condition(CONDITION, False, HIBERNATED, "backups are suspended until the cluster is awake")
@@ -123,7 +126,8 @@ class Backups:
             return _NOT_ASKED
         jobs = self._list_jobs()
         is_verified = "lastVerification" in self._before or any(job.component == VERIFY for job in jobs)
-        return self._build_report(jobs, self._before.get("maxAgeSeconds"), is_verified=is_verified)
+        max_age_s, schedule = self._before.get("maxAgeSeconds"), self._before.get("schedule")
+        return self._build_report(jobs, max_age_s, schedule, is_verified=is_verified)
 
     @contextlib.contextmanager
     def _record_rejection(self, component: str) -> Iterator[None]:
@@ -134,8 +138,11 @@ class Backups:
                 raise
             self._rejected[component] = error
 
-    def _build_report(self, jobs: Sequence[ObservedJob], max_age_s: int | None, *, is_verified: bool) -> BackupReport:
-        status = self._build_status([job for job in jobs if job.component == BACKUP], max_age_s)
+    def _build_report(
+        self, jobs: Sequence[ObservedJob], max_age_s: int | None, schedule: Json | None, *, is_verified: bool
+    ) -> BackupReport:
+        backups = [job for job in jobs if job.component == BACKUP]
+        status = {**self._build_status(backups, max_age_s), "schedule": schedule}
         verifications = [
             {**_outcome_status_fields(job), "id": job.result.get("id", "")}
             for job in jobs
@@ -147,7 +154,8 @@ class Backups:
         failing |= {component: str(error) for component, error in self._rejected.items()}
         verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
         invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
-        conditions = self._backed_up_condition(status, failing.get(BACKUP, "")), verified
+        missed = why_runs_were_missed(self._api, self._names, status, backups, self._now)
+        conditions = self._backed_up_condition(status, failing.get(BACKUP, ""), missed), verified
         return BackupReport(status, conditions, bool(running), "; ".join(invalid))
 
     def _list_jobs(self) -> list[ObservedJob]:
@@ -162,8 +170,7 @@ class Backups:
     def _apply_cron_job(self, desired: Json, jobs: Sequence[ObservedJob]) -> None:
         apply_if_changed(self._api, self._names, desired)
         for job in jobs:
-            is_scheduled = any(each["kind"] == CRON_JOB[1] for each in job.body["metadata"].get("ownerReferences", ()))
-            if is_scheduled and _is_stuck_with_old_spec(job, desired["spec"]["jobTemplate"]):
+            if job.is_scheduled and _is_stuck_with_old_spec(job, desired["spec"]["jobTemplate"]):
                 job.delete(self._api)  # It would block the schedule until its timeout.
 
     def _delete_cron_job(self, component: str) -> None:
@@ -202,7 +209,7 @@ class Backups:
                 report("Running", "Running", "", job=name)
 
     def _clean_up_after_jobs(self, jobs: Sequence[ObservedJob]) -> None:
-        """Expire SyblineBackups whose backup was pruned, and delete finished Jobs that a sidecar keeps running."""
+        """Expire SyblineBackups whose backup was pruned, and delete finished Jobs that a pod keeps active."""
         awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
         for job in jobs:
             self._requests.expire_pruned_backups(job.result, since=self._before.get("since", self._now))
@@ -236,15 +243,18 @@ class Backups:
         backup = self._wanted.spec.backup
         return bool(backup and row.get("message") and row.get("store") not in (None, store_digest(backup.s3)))
 
-    def _backed_up_condition(self, status: Json, failing: str) -> Condition:
+    def _backed_up_condition(self, status: Json, failing: str, missed: str) -> Condition:
         success, failure, max_age_s = status["lastSuccess"], status["lastFailure"], status["maxAgeSeconds"]
         if not failing and failure and not (success and success["finishedAt"] >= failure["finishedAt"]):
             failing = failure["message"]
         if failing:
-            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, failing)
+            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, "; ".join(filter(None, (failing, missed))))
         text = f"the last backup is {success['id']}" if success else "no backup has completed yet"
+        text = "; ".join(filter(None, (text, missed)))
         if max_age_s and seconds_between(success["time"] if success else status["since"], self._now) > max_age_s:
             return Condition(CONDITION, False, Refusal.BACKUP_TOO_OLD, f"spec.backup.maxAge has passed, and {text}")
+        if missed:
+            return Condition(CONDITION, False, Refusal.BACKUPS_MISSED, text)
         if not success:
             return Condition(CONDITION, False, "NoBackupYet", text)
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))

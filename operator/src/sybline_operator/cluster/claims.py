@@ -12,7 +12,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import is_being_deleted
-from sybline_operator.names import NAMED_CLASS_ANNOTATION, RESTORE_ANNOTATION, Names
+from sybline_operator.names import FINAL_BACKUP_ANNOTATION, NAMED_CLASS_ANNOTATION, RESTORE_ANNOTATION, Names
 from sybline_operator.planning.observation import ObservedClaim, RecordedMember
 
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
@@ -60,6 +60,7 @@ def parse_claim(body: Json) -> ObservedClaim:
         storage_class=spec.get("storageClassName") or "",
         is_class_named=NAMED_CLASS_ANNOTATION in metadata.get("annotations", {}),
         is_being_restored=RESTORE_ANNOTATION in metadata.get("annotations", {}),
+        final_backup=metadata.get("annotations", {}).get(FINAL_BACKUP_ANNOTATION, ""),
         owners=tuple(metadata.get("ownerReferences", ())),
         version=metadata.get("resourceVersion", ""),
     )

@@ -12,7 +12,7 @@ from sybline_operator.cluster.past_events import last_event
 from sybline_operator.cluster.pod_trouble import container_status, why_pod_is_not_running
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.manifests.backup import BACKUP, JOB
+from sybline_operator.manifests.backup import BACKUP, CRON_JOB, JOB
 from sybline_operator.names import TEMPLATE_ANNOTATION
 
 _MOUNT_S: Final = 20.0  # A kubelet that has yet to see a new Secret fails to mount it for a moment.
@@ -29,7 +29,7 @@ class ObservedJob:
     result: Json = field(default_factory=dict)  # What the command reported. Empty if its pod is gone.
     problem: str = ""  # Why it failed or, while it runs, why its pod cannot start or its last attempt failed.
     has_failed_once: bool = False  # Its command has run and failed, so waiting for Kubernetes will not help.
-    is_held_open: bool = False  # The command has ended, and an injected sidecar keeps the Job running.
+    is_held_open: bool = False  # It has an outcome, but an injected sidecar or a stuck pod keeps the Job active.
 
     @property
     def name(self) -> str:
@@ -38,6 +38,10 @@ class ObservedJob:
     @property
     def component(self) -> str:
         return component_of(self.body)
+
+    @property
+    def is_scheduled(self) -> bool:
+        return any(each["kind"] == CRON_JOB[1] for each in self.body["metadata"].get("ownerReferences", ()))
 
     def matches_template(self, desired: Json) -> bool:
         """Return whether this Job has the same pod template hash as `desired`, a Job or a Job template."""
@@ -68,13 +72,17 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
     conditions = {
         each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"
     }
-    if done := conditions.get("Complete"):
+    # Kubernetes decides the outcome first, and adds Complete or Failed only when all pods have ended. A pod on a dead
+    # node never does.
+    is_stuck = not conditions.keys() & {"Complete", "Failed"} and any(_is_overdue(pod, now) for pod in own)
+    if done := conditions.get("SuccessCriteriaMet") or conditions.get("Complete"):
         results = (
             _parse_termination_message(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded"
         )
-        return ObservedJob(job, "Completed", done["lastTransitionTime"], next(results, {}))
+        return ObservedJob(job, "Completed", done["lastTransitionTime"], next(results, {}), is_held_open=is_stuck)
     # Only the command's own container counts. A sidecar may run on, or fail after it.
-    failed, ended = conditions.get("Failed"), _terminated_state(own[0], container) if own else {}
+    failed = conditions.get("FailureTarget") or conditions.get("Failed")
+    ended = _terminated_state(own[0], container) if own else {}
     is_held_open = bool(ended) and not failed and _has_running_container(own[0])
     if ended.get("exitCode") == 0 and (is_held_open or failed):
         return ObservedJob(
@@ -82,7 +90,7 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
             "Completed",
             ended["finishedAt"],
             _parse_termination_message(own[0], container),
-            is_held_open=is_held_open,
+            is_held_open=is_held_open or is_stuck,
         )
     problems = (
         _parse_termination_message(pod, container).get("error") or why_pod_is_not_running(pod, container) for pod in own
@@ -92,9 +100,8 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
     if is_held_open:
         return ObservedJob(job, "Failed", ended["finishedAt"], problem=problem, is_held_open=True)
     if failed:
-        return ObservedJob(
-            job, "Failed", failed["lastTransitionTime"], problem=problem or failed.get("message", "failed")
-        )
+        problem = problem or failed.get("message", "failed")
+        return ObservedJob(job, "Failed", failed["lastTransitionTime"], problem=problem, is_held_open=is_stuck)
     has_started = any(pod["status"].get("phase") != "Pending" for pod in own)
     if not (problem or has_started) and _age_s(job, now) > limits.START_S:
         problem = f"no pod has started: see the events of the Job {job['metadata']['name']} and its pod"
@@ -111,6 +118,11 @@ def _why_not_started(api: KubernetesApi, job: Json, pods: Sequence[Json], now: s
         event = last_event(api, about["namespace"], pods[0]["metadata"]["uid"], "FailedMount")
         return "" if "timed out" in event else event
     return ""
+
+
+def _is_overdue(pod: Json, now: str) -> bool:
+    """Return whether a deleted pod has outlived its grace period, whose end is the deletionTimestamp."""
+    return seconds_between(pod["metadata"].get("deletionTimestamp", now), now) > 0
 
 
 def _age_s(found: Json, now: str) -> float:

@@ -260,6 +260,7 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
         node=node,
         ready=is_ready and not is_ending,  # Services drop a terminating pod.
         terminating=is_ending,
+        finalizers=tuple(pod["metadata"].get("finalizers", ())),
         running="running" in container.get("state", {}),
         template=pod["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION, ""),
         trouble=trouble,

@@ -103,6 +103,12 @@ def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     return job
 
 
+def final_backup_job(wanted: Wanted, backup: Backup, since: str) -> Json:
+    """Return the Job of a final backup. Its name depends on `since`, so that an earlier one's result never counts."""
+    spec = {**_backup_spec(wanted, backup, []), "ttlSecondsAfterFinished": _FINISHED_JOB_S}
+    return _job(wanted, wanted.names.backup_job(f"{wanted.owner.uid} {since}"), spec, backup.s3)
+
+
 def store_pod(wanted: Wanted, s3: S3, command: str) -> tuple[Json, list[str]]:
     """Return an idle pod with the store's credentials, and the arguments that `sybline backup COMMAND` needs in it."""
     template = _job_pod_template(wanted, VERIFY, s3, [], [])

@@ -169,10 +169,11 @@ def _app_protocol(wanted: Wanted, *, plain: str) -> str:
     return "tls" if wanted.spec.tls.enabled else plain
 
 
-def network_policy(wanted: Wanted) -> Json:
-    """Return the NetworkPolicy, which admits members, the operator, and the peers that the spec allows."""
+def network_policy(wanted: Wanted, *, is_open: bool = True) -> Json:
+    """Return the NetworkPolicy, which admits members, the operator and, if `is_open`, the peers in the spec."""
     members: Json = {"podSelector": {"matchLabels": wanted.names.selector}}
     allowed = wanted.spec.network_policy
+    clients, metrics = (allowed.clients, allowed.metrics) if is_open else ([], [])  # The metrics port may serve REST.
     beside = _sidecar_ports(wanted)
     enabled = [_tcp_port(port) for port in wanted.spec.optional_ports.values()]
     return {
@@ -199,9 +200,9 @@ def network_policy(wanted: Wanted) -> Json:
                     else []
                 ),
                 *_ingress_rules(
-                    allowed.clients, [_tcp_port(CLIENT_PORT), _tcp_port(rest_port(wanted.spec)), *enabled, *beside]
+                    clients, [_tcp_port(CLIENT_PORT), _tcp_port(rest_port(wanted.spec)), *enabled, *beside]
                 ),
-                *_ingress_rules(allowed.metrics, [_tcp_port(HTTP_PORT), *beside]),
+                *_ingress_rules(metrics, [_tcp_port(HTTP_PORT), *beside]),
             ],
         },
     }

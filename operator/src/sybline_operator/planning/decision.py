@@ -15,6 +15,7 @@ class Goal:
     delete_claims: bool = False  # Delete the claims of members that are scaled down.
     paused: bool = False
     hibernate: bool = False
+    awaits_final_backup: bool = False  # Clients are shut out, but the hibernation is not complete.
     spec_refused: str = ""  # Why the spec is invalid; the cluster is then only observed.
     may_restart: bool = True  # The policy, an approval or a window allows a restart.
     may_repair: bool = True  # Pods that cannot run may be replaced regardless.

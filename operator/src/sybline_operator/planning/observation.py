@@ -37,6 +37,7 @@ class ObservedPod:
     unready_s: float = 0.0  # How long it has been unready; 0 if it is ready.
     stuck_s: float = 0.0  # The part of `unready_s` since a container last started or exited.
     running_s: float = 0.0  # How long its container has been running.
+    finalizers: tuple[str, ...] = ()  # They keep a terminating pod from being removed.
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +83,7 @@ class ObservedClaim:
     is_class_named: bool = False  # The spec named that class, so it is not just the default.
     is_labelled: bool = True  # The StatefulSet labels its claims; a restored claim may have no labels.
     is_being_restored: bool = False  # No member may start on it yet.
+    final_backup: str = ""  # The id of the backup with which its cluster has moved away.
     owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone.
     version: str = ""  # resourceVersion
 

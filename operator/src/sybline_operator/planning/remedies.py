@@ -50,6 +50,7 @@ AWAITED: Final[dict[str, str]] = {
     Refusal.PUBLISHES_REFUSED: "free disk space or memory",
     Refusal.SESSION_STORE_UNREACHABLE: "Redis",
     Refusal.BACKUP_FAILED: "the next backup",
+    Refusal.BACKUPS_MISSED: "the next backup",
     Refusal.BACKUP_TOO_OLD: "the next backup",
     Refusal.VERIFICATION_FAILED: "the next verification",
     Refusal.CONSOLE_REFUSED: "the API server to accept the console's objects",

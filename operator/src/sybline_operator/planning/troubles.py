@@ -274,6 +274,9 @@ def diagnose_pod(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem | No
     """Return why a pod is not ready and what an administrator can do, or None if the reason is not known."""
     if pod.ready:
         return None
+    if pod.terminating and not pod.is_lost:
+        held = f", and stays until these finalizers are removed: {', '.join(pod.finalizers)}" if pod.finalizers else ""
+        return ClusterProblem(DegradedReason.PODS_MISSING, f"it is terminating{held}")
     if not pod.trouble:
         return _explain_never_ready(pod, seen)
     if pod.is_lost:
@@ -368,7 +371,7 @@ def _pvc_deletion_advice(pod: ObservedPod, seen: ObservedCluster, *, by_force: b
 
 def _explain_never_ready(pod: ObservedPod, seen: ObservedCluster) -> ClusterProblem | None:
     """Return why a pod is not ready long after its creation, if Kubernetes gives no reason."""
-    if pod.terminating or pod.stuck_s < limits.START_S:
+    if pod.stuck_s < limits.START_S:
         return None
     if not pod.running:
         where, claim = "its events", seen.claims.get(seen.names.claim_of(pod.name))

@@ -117,6 +117,11 @@ class Backup(SchemaModel):
     )
     time_zone: TimeZone = field("Time zone of the schedules, such as Europe/Berlin.", "UTC", max_length=64)
     suspend: bool = field("Suspends the schedules.", False)
+    final: bool | None = field(
+        "With spec.hibernate, disconnects all clients and takes a final backup, for a move. The cluster then wakes "
+        "only if the annotation sybline.io/discard-final-backup has that backup's id.",
+        None,
+    )
     keep: Positive = field(
         "Number of backups to keep, scheduled and requested ones together. Those of a cluster that this one was "
         "restored from are never deleted.",

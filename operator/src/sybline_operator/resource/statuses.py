@@ -35,12 +35,30 @@ class LastVerification(SchemaModel):
     store: str | None = field("Digest of the spec.backup.s3 that it used.", None)
 
 
+class BackupSchedule(SchemaModel):
+    """The schedule against which missed backups are counted."""
+
+    cron: str | None = field("The effective spec.backup.schedule.", None)
+    time_zone: str | None = field("Its time zone.", None)
+    suspended: bool | None = field("Whether spec.backup.suspend is set.", None)
+    since: Time | None = field("When it last changed, or the cluster woke.", None)
+
+
+class FinalBackup(SchemaModel):
+    """The progress of spec.backup.final."""
+
+    phase: str | None = field("Disconnecting, BackingUp or Completed.", None)
+    since: Time | None = field("When this phase began.", None)
+    id: str | None = field("Id of the completed backup, for spec.bootstrap.from.backup.", None)
+
+
 class Backups(SchemaModel):
     """The backups of a cluster."""
 
     since: Time | None = field("When spec.backup was first seen.", None)
     last_success_age: str | None = field("Age of the last successful backup, in hours.", None)
     max_age_seconds: Int64 | None = field("The effective spec.backup.maxAge. Absent without a schedule.", None)
+    schedule: BackupSchedule | None = field("Absent without a schedule, and during a hibernation.", None)
     last_success: LastSuccess | None = field("The last successful backup.", None)
     last_failure: LastFailure | None = field("The last failed backup.", None)
     last_verification: LastVerification | None = field("The last run of spec.backup.verifySchedule.", None)
@@ -239,6 +257,7 @@ class ClusterStatus(SchemaModel):
         None,
     )
     backup: Backups | None = field("State of the backups. Absent without spec.backup.", None)
+    final_backup: FinalBackup | None = field("While this is present, clients cannot connect.", None)
     restored_from: RestoredFrom | None = field(
         "The backup that this cluster began with. Absent if spec.bootstrap.from was not used.", None
     )
