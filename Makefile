@@ -410,6 +410,7 @@ e2e-here:  # with SYBLINE_E2E_… set
 	$(BIN)/python -m tests.e2e.readme $(if $(LONG),--long)
 	@$(MAKE) --no-print-directory -j2 e2e-api-here e2e-scenarios-here
 	$(if $(LONG),$(BIN)/python -m tests.e2e.gitops)
+	$(if $(WITHOUT_S3),,@$(MAKE) --no-print-directory e2e-move-here)
 
 # These two mostly wait for Kubernetes, in namespaces of their own.
 e2e-api-here:
