@@ -55,7 +55,7 @@ async def list_failures_since(page: Page, job: str, local_time: str) -> list[str
 
 
 async def _wait_for_search(page: Page) -> None:
-    await expect(page.get_by_role("status")).to_have_text(re.compile(r"^(Found|No message)(?!.*Still)"))
+    await expect(page.get_by_role("status")).to_have_text(re.compile(r"^(Found|No message|No job)(?!.*Still)"))
 
 
 async def expect_done(page: Page, job: str, tenant: str) -> None:

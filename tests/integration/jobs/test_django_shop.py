@@ -74,7 +74,7 @@ async def find_the_incident(console: str, deployed: str) -> None:
         page = await open_page(browser, console)
         await page.goto("/")
         await log_in(page)
-        await page.get_by_role("link", name="Jobs").click()
+        await page.get_by_role("link", name="Jobs", exact=True).click()
         first = page.locator("tbody tr").first
         await expect(first).to_contain_text(re.compile(r"shop\.tasks\.send_invoice.*failing"))
         await first.get_by_role("link", name="Failed").click()
@@ -82,14 +82,14 @@ async def find_the_incident(console: str, deployed: str) -> None:
         await expect(page.locator(".preview").first).to_have_text(denied)
 
         await page.get_by_role("link", name="Overview").click()
-        await page.get_by_role("link", name="Jobs").click()
+        await page.get_by_role("link", name="Jobs", exact=True).click()
         charge = page.get_by_role("row", name="shop.tasks.charge")
         await expect(charge.get_by_role("cell").nth(5)).to_have_text(re.compile(r"^(1\.[3-9]|[2-9]\.\d|\d\d\.\d) s"))
         await charge.get_by_role("link", name="Running").click()
 
         async def find_running() -> list[str]:
             """A search sees one moment, in which all workers may have other tasks."""
-            await page.get_by_text(re.compile("All that match|No message matches")).first.wait_for()
+            await page.get_by_text(re.compile("All that match|No (message|job) matches")).first.wait_for()
             if not (calls := await page.locator("button.body").all_text_contents()):
                 await page.get_by_label("Search messages").press("Enter")
             return calls
