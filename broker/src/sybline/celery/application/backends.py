@@ -2,13 +2,12 @@
 
 from typing import Any
 
-from sybline.celery.application.chords import ChordCounting
 from sybline.celery.application.result_guards import ResultGuard
 from sybline.celery.application.result_keys import KeyFreeing, has_key
 from sybline.celery.mixins import extend
 
 
-class JobBackend(ResultGuard, KeyFreeing, ChordCounting):
+class JobBackend(KeyFreeing, ResultGuard):
     """What a worker needs of a result backend."""
 
 

@@ -7,7 +7,7 @@ from weakref import WeakValueDictionary
 
 from kombu.exceptions import EncodeError
 
-from sybline.celery.mixins import Extension
+from sybline.celery.application.chords import ChordCounting
 
 # The requests that this process has received, by the identity of their properties, which each of their contexts shares.
 # A child process has only copies. Its errors reach the main process, which then tries to store the failure itself.
@@ -32,14 +32,14 @@ def renew_django_connections() -> None:
                 each.close()
 
 
-class ResultGuard(Extension):
-    """A mixin for a result backend."""
+class ResultGuard(ChordCounting):
+    """A mixin for a result backend. It also guards the results that a revocation stores for a chord's later parts."""
 
     def mark_as_failure(self, task_id: str, *values: Any, **options: Any) -> Any:
         return self._end_task(self._inherited.mark_as_failure, task_id, values, options)
 
     def mark_as_revoked(self, task_id: str, *values: Any, **options: Any) -> Any:
-        return self._end_task(self._inherited.mark_as_revoked, task_id, values, options)
+        return self._end_task(super().mark_as_revoked, task_id, values, options)
 
     def _end_task(self, store: Any, task_id: str, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
         if (request := _find_received(options.get("request"))) is None:
