@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from sybline.client.job_leases import LeaseChannel, WorkerLeases
-from sybline.client.job_resuming import read_resume_options
+from sybline.client.job_resuming import Resumer, read_resume_options
 
 
 @pytest.fixture
@@ -97,3 +97,9 @@ def test_worker_fails_no_orphan_that_it_has_run(new_channel, verdict, is_stored,
 def test_invalid_option_is_named_with_its_range(silence, grace, text) -> None:
     with pytest.raises(ValueError, match=text):
         read_resume_options(silence, grace)
+
+
+@pytest.mark.parametrize(("silence", "warnings"), [(None, 0), ("8s", 0), (9, 1)])
+def test_worker_warns_of_a_silence_that_can_outlast_its_leases(caplog, silence, warnings) -> None:
+    Resumer(read_resume_options(silence, None), pytest.fail)
+    assert caplog.text.count("a job can start again") == warnings

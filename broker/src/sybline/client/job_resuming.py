@@ -25,6 +25,7 @@ from sybline.util.durations import to_seconds
 
 SILENCE_S: Final = 5.0  # The leases of a hung member have at least 11 s left, and a proxy may lead to it again.
 _SILENCE_S_MIN: Final = 3.0  # A member sends a heartbeat every two seconds.
+_SILENCE_S_SAFE: Final = 8.0
 _CONNECTS_S: Final = (1.5, 1.5, 1.5, 4.0)  # The timeouts of successive logins.
 _CALL_S: Final = 10.0
 _PAUSE_S: Final = 0.5
@@ -109,6 +110,8 @@ class Resumer:
         self._needed_until_s = 0.0  # The thread keeps the exclusive queues until the framework has reconnected.
         self._refusals = 0
         self._is_closing = self._has_exited = False
+        if self.silence_s > _SILENCE_S_SAFE:
+            log.warning("silence_timeout is over %g s, so a job can start again if its member hangs", _SILENCE_S_SAFE)
 
     # --- for the framework's connections ---
     @contextmanager

@@ -135,8 +135,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     @property
     def _resumer(self) -> Resumer:
-        resumer = Resumer(self._resume_options, lambda: PikaResumingConnection(self._list_members()))
-        return self._resumers.setdefault(os.getpid(), resumer)
+        if (process := os.getpid()) not in self._resumers:
+            resumer = Resumer(self._resume_options, lambda: PikaResumingConnection(self._list_members()))
+            self._resumers.setdefault(process, resumer)  # The thread of another queue may have been first.
+        return self._resumers[process]
 
     def declare_actor(self, actor: Any) -> None:
         self._job_options[actor.actor_name] = JobOptions(actor.actor_name, actor.fn, actor.options)

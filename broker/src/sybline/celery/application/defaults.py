@@ -88,6 +88,8 @@ def _list_voided_by_settings(app: Any) -> Iterator[str]:
         yield "task_publish_retry is off, so a call raises if its member fails, and may still be stored"
     if not conf.broker_connection_retry:
         yield "broker_connection_retry is off, so this worker exits if its member fails"
+    if conf.worker_cancel_long_running_tasks_on_connection_loss:
+        yield "worker_cancel_long_running_tasks_on_connection_loss is on, so a task starts again if its member fails"
     if conf.task_protocol == 1:
         yield "task_protocol is 1, so a task that is given up may stay PENDING"
     if counts_each_run(app.backend):
