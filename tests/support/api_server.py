@@ -158,10 +158,14 @@ class Api:
         """Return how many consumers wait for messages of a queue."""
         return self.server.services.gate.multiplexer.scheduler.count_waiting_consumers(queue)
 
+    def raise_version(self, version: int) -> None:
+        """End an upgrade."""
+        assert self.log.apply(RaiseVersion(version)) == Done()
+
     async def start(self, version: int = versions.KNOWN) -> None:
         """Listen, with the first administrator in place."""
         password = await self.hasher.hash(ADMIN_PASSWORD, deadline_s=HANG_S)
-        assert self.log.apply(RaiseVersion(version)) == Done()
+        self.raise_version(version)
         self.log.is_version_held = version < versions.KNOWN
         assert self.log.apply(BootstrapAdmin(ADMIN, password)) == Done()
         self.open_admin_session()

@@ -17,7 +17,6 @@ from dramatiq.errors import ConnectionClosed
 from kombu import Producer
 from kombu.exceptions import OperationalError
 
-from sybline.state_machine.commands import RaiseVersion
 from tests.support.celery_apps import take_all, url_of
 from tests.support.python_client import connect
 from tests.support.senders import QUEUE, Scene, run_sender
@@ -146,10 +145,12 @@ async def test_connection_from_before_an_upgrade_resends_without_a_copy(kind: st
     monkeypatch.setattr("sybline.client.job_capabilities._ASK_EVERY_S", 0)
     loop = asyncio.get_running_loop()
 
+    async def upgrade(scene: Scene) -> None:
+        scene.amqp.api.raise_version(10)
+
     def program(scene: Scene) -> None:
         scene.send(1)
-        raising = scene.amqp.api.log.propose(RaiseVersion(10), deadline_s=HANG_S)
-        asyncio.run_coroutine_threadsafe(raising, loop).result(HANG_S)
+        asyncio.run_coroutine_threadsafe(upgrade(scene), loop).result(HANG_S)
         left = lose_once(scene)
         scene.send(2)
         assert (scene.stored, left) == (2, [])

@@ -177,29 +177,30 @@ async def test_watch_restarts_after_an_error(stub: WatchedStub, monkeypatch: pyt
         await asyncio.gather(watching, return_exceptions=True)
 
 
+# A process of its own, because kopf's shutdown can hang while it logs in again, and the operator then exits.
+UNTIL_A_RECONCILE = """
+import asyncio, os
+from sybline_operator import limits
+from sybline_operator.process import handlers
+from sybline_operator.process.reconcile_queue import ReconcileQueue
+from sybline_operator.metrics import Metrics
+
+limits.WATCH_RESTART_S = 0.01
+asyncio.run(handlers.watch(ReconcileQueue(lambda *_: os._exit(42), Metrics()), ("here",), identity="test"))
+"""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("path", ["/apis", CLUSTERS.format("here")])
 @pytest.mark.parametrize("status", [400, 401, 404])
-async def test_rejected_requests_are_repeated(
-    stub: WatchedStub, monkeypatch: pytest.MonkeyPatch, path: str, status: int
-) -> None:
-    monkeypatch.setattr(limits, "WATCH_RESTART_S", 0.01)
+def test_rejected_requests_are_repeated(stub: WatchedStub, tmp_path: Path, path: str, status: int) -> None:
     cluster = {"metadata": {"name": "orders", "namespace": "here", "uid": "1"}}
     stub.objects[CLUSTERS.format("here")]["items"] = [cluster]
     errors = [(status, {"code": status})] * 5
     stub.instead = lambda _, asked: errors.pop() if errors and asked == path else None
-    reconciled: list[str] = []
-    queue = ReconcileQueue(lambda _, name: reconciled.append(name), Metrics())
-    watching = asyncio.create_task(handlers.watch(queue, ("here",), identity="test"))
-    try:
-        async with asyncio.timeout(HANG_S):
-            while not reconciled:
-                assert not watching.done()
-                await asyncio.sleep(0.01)
-    finally:
-        watching.cancel()
-        await asyncio.gather(watching, return_exceptions=True)
-    assert not errors
+    environment = {**os.environ, "KUBECONFIG": str(tmp_path / "kubeconfig")}
+    done = subprocess.run([sys.executable, "-c", UNTIL_A_RECONCILE], env=environment, timeout=HANG_S, check=False)
+    assert (done.returncode, errors) == (42, [])
 
 
 WATCHES = """

@@ -38,7 +38,8 @@ USED: Final = {
         "kombu.pidbox:Node": "handle_message(body,*) listen(channel,callback)",
         "amqp:Channel": "basic_ack(delivery_tag,multiple,*) basic_reject(delivery_tag,requeue,*)",
         "celery.concurrency.prefork:TaskPool": "_pool",
-        "celery.concurrency.asynpool:AsynPool": "_cache _active_writers _writer _scheduled_for",
+        "celery.concurrency.asynpool:AsynPool": "_cache _active_writers _writer _scheduled_for _sentinel_poll",
+        "celery.bootsteps:Blueprint": "start(parent)",
         "billiard.pool:ApplyResult": "_accepted",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
