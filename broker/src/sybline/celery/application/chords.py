@@ -233,7 +233,24 @@ def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> An
             if found <= {states.SUCCESS} and _may_send_before_commit(request.chord):
                 return count()  # If this process dies first, the part's next run still finds the counter.
     # The error callbacks are the application's code, which must not run in our transaction.
-    return count() if found <= states.READY_STATES else None
+    if not found <= states.READY_STATES:
+        return None
+    with _restoring_counter(counter):
+        return count()
+
+
+@contextmanager
+def _restoring_counter(counter: Any) -> Iterator[None]:
+    """The backend deletes the counter before it ends the chord. The part's next report needs it if that has failed."""
+    from django import db
+
+    try:
+        yield
+    except db.Error:
+        db.close_old_connections()
+        defaults = {"sub_tasks": counter.sub_tasks, "count": 1}
+        type(counter).objects.get_or_create(group_id=counter.group_id, defaults=defaults)
+        raise
 
 
 def _may_send_before_commit(body: Any) -> bool:
