@@ -4,6 +4,7 @@ from unittest import mock
 
 from sybline import limits
 from sybline.state_machine import commands as c
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.dead_lettering import dead_letters
@@ -16,7 +17,7 @@ from sybline.state_machine.streams.segments import IndexPage
 from tests.broker.state_machine.releases.script import PROCESS
 from tests.support.checkpoints import PageStore
 from tests.support.queue_definitions import stream_declaration
-from tests.support.replicas import batch, ranges_of
+from tests.support.replicas import FOR_EVER_MS, batch, ranges_of
 from tests.support.schedules import occurrence
 
 CASES = []
@@ -165,6 +166,24 @@ def schedule_is_announced_and_paused(log):
     log.queue("q")
     log.send("q", headers=occurrence(0, log.now_ms))
     log.do(c.ChangeSchedule(log.root, "q", "nightly", "pause"))
+
+
+@case
+def discarded_job_returns_its_token(log):
+    log.queue("q", rate_limit=1, rate_burst=1)
+    log.send("q")
+    log.do(c.MarkEnding(log.root, "q", ranges_of(log.fetch(log.root, "q")), is_unstarted=True, is_unstored=False))
+
+
+@case
+def worker_takes_over_its_exclusive_queue(log):
+    worker, epoch = lineage.derive_worker("root", 0, "secret"), log.machine.credential("root").epoch
+    former, later = (c.Caller("root", b"%8d" % number + PROCESS) for number in (1, 2))
+    for number, each in enumerate((former, later), 1):
+        token, info = lineage.with_connection_number(worker, number), c.ConnectionInfo("amqp", "host:1", "", 1)
+        log.do(c.OpenSession("root", epoch, token, each.consumer, FOR_EVER_MS, connection=info))
+    log.queue("own", by=former, exclusive=True)
+    log.do(c.TakeOverQueue(later, "own", former.consumer))
 
 
 @case
