@@ -1,7 +1,8 @@
 """Where this program may differ from a release, and why.
 
 A behaviour may change only if the old one contradicted that release's manual, lost or doubled a job, or leaked data or
-permissions. A test may also be left out because it examines a private name, or has a race of its own.
+permissions. A test may also be left out because it examines a private name or a text for people, or has a race of its
+own.
 """
 
 # This module also runs in the trees of releases, which do not know themselves.
@@ -12,6 +13,7 @@ RESTORED = "0.9.0 contradicted its promise that programs of 0.8.0 keep working."
 BROKEN = "0.10.0 contradicted its promise that programs of 0.9.0 keep working."
 TRACED = "Under OpenTelemetry's instrumentation of pika, it doubled unique jobs, ran delayed ones at once, or raised."
 PRIVATE = "It calls a private name that is gone."
+REWORDED = "It looks for texts of the console that now speak of jobs. Today's test has the same steps."
 BACKLOG = "0.8.0 gave different backlogs for equal rates, such as 50/s and 3000/m."
 LOST_RETRIES = "0.8.0 lost the retries of a unique task on a worker without `setup`."
 LEAK = "0.8.0 let a user read the failed jobs of a queue that was closed to that user."
@@ -65,6 +67,7 @@ TESTS: dict[str, dict[str, str]] = {
         "broker/amqp/test_numbered_publishes.py::test_wrong_header": (
             "It demands the last position for a header, which failed every send of 0.9.0's programs under a tracer."
         ),
+        "integration/jobs/test_django_shop.py::test_shop_drops_duplicate_reports": REWORDED,
     },
     EIGHTH: {
         "broker/celery/test_setup.py::test_setting_that_loads_late": PRIVATE,
