@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.support.repository import ROOT
+from tests.support.repository import ROOT, read_earlier
 
 EXEMPT_IN = "47d3482f"
 _RUFF = (sys.executable, "-m", "ruff", "check", "--select=C901", "--ignore-noqa", "--exit-zero", "--output-format=json")
@@ -32,15 +32,14 @@ def _definitions(node: ast.AST, scope: str = "") -> Iterator[tuple[int, str]]:
 def main() -> str | None:
     """Return the errors, if any."""
     try:
-        old_files = _run("git", "ls-tree", "-r", "--name-only", EXEMPT_IN).splitlines()
+        _run("git", "cat-file", "-e", EXEMPT_IN)
     except subprocess.CalledProcessError:
         return f"the complexity check needs the commit {EXEMPT_IN}: run `git fetch --unshallow`"
     errors = []
     for found in json.loads(_run(*_RUFF)):
         path, line = Path(found["filename"]).relative_to(ROOT).as_posix(), found["location"]["row"]
         name = dict(_definitions(ast.parse((ROOT / path).read_bytes())))[line]
-        old = _run("git", "show", f"{EXEMPT_IN}:{path}") if path in old_files else ""
-        if name not in dict(_definitions(ast.parse(old))).values():
+        if not any(name in dict(_definitions(ast.parse(old))).values() for old in read_earlier(EXEMPT_IN, ROOT / path)):
             errors.append(f"{path}:{line}: {found['message']}; split it")
     return "\n".join(errors) or None
 

@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support.id_lists import read_list
 from tests.support.long_forms import LongRun, ShortRun, deselect
+from tests.support.repository import ROOT
 
 pytest.register_assert_rewrite("tests.queue_model")
 
@@ -49,7 +50,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark the tests of public behaviour, and deselect those that --except-quick names."""
-    public = read_list(Path(__file__).parent / "released/public.txt")
+    public = read_list(ROOT / "tests/released/public.txt")
     for item in items:
         if item.nodeid in public:
             item.add_marker("public")

@@ -16,8 +16,9 @@ from tests.support.browsers import chromium, open_page
 from tests.support.console_scene import PAGES, log_in, move_to, open_shop, serve_console, show
 from tests.support.job_scene import SLOWER, fail_a_job, run_jobs
 from tests.support.python_client import connect
+from tests.support.repository import ROOT
 
-FOLDER: Final = Path(__file__).resolve().parents[1] / "docs" / "pictures" / "console"
+FOLDER: Final = ROOT / "docs" / "pictures" / "console"
 FAILED_AT: Final = datetime(2030, 1, 31, 8, 12, 38, tzinfo=UTC)
 QUALITY: Final = 80
 DESK, PHONE = ViewportSize(width=1280, height=800), ViewportSize(width=390, height=800)

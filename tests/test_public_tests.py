@@ -1,13 +1,11 @@
 """The next release can run the tests of public behaviour, whatever it does to private modules."""
 
-import subprocess
-
 import pytest
 
 from tests.released.private_names import find_private_imports, follow_moves
 from tests.support import releases
 from tests.support.id_lists import read_list
-from tests.support.repository import ROOT, tracked
+from tests.support.repository import ROOT, read_earlier, tracked
 
 PUBLIC = read_list(ROOT / "tests/released/public.txt")
 
@@ -26,8 +24,7 @@ def test_no_public_test_has_gained_a_private_import() -> None:
     gained = {}
     for path in tracked("tests/*.py"):
         if (name := str(path.relative_to(ROOT))) in PUBLIC and (private := find_private_imports(path.read_text())):
-            command = ["git", "show", f"{releases.LATEST}:{name}"]  # It prints nothing for a new file.
-            old = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
-            gained[name] = private - find_private_imports(follow_moves(old))
+            earlier = read_earlier(releases.LATEST, path)
+            gained[name] = private.difference(*(find_private_imports(follow_moves(old)) for old in earlier))
     advice = "use a public name or a module of tests/support, or list a new file as an exception in public.txt"
     assert {name: modules for name, modules in gained.items() if modules} == {}, advice

@@ -5,7 +5,6 @@ only if no release had it.
 """
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -21,8 +20,9 @@ from sybline.v1 import (
     streams_pb2,
     vhosts_pb2,
 )
+from tests.support.repository import ROOT
 
-KEPT: Final = Path(__file__).resolve().parents[1] / "data/contract.txt"
+KEPT: Final = ROOT / "tests/data/contract.txt"
 FILES: Final = (
     accounts_pb2,
     admin_pb2,

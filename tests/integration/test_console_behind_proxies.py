@@ -18,11 +18,12 @@ from tests.support.browsers import chromium, open_page
 from tests.support.certificates import Authority, write_material
 from tests.support.console_scene import log_in, serve_console
 from tests.support.ports import free_port
+from tests.support.repository import ROOT
 
 pytestmark = pytest.mark.integration
 
 HOST = "console.example.com"  # Browsers trust loopback names, which would hide what fails by plain HTTP.
-MANUAL = Path(__file__).parents[2] / "docs" / "console.md"
+MANUAL = ROOT / "docs" / "console.md"
 UPSTREAM = "http://127.0.0.1:8080"
 FORWARDED = "proxy_set_header X-Forwarded-Host $http_host; proxy_set_header X-Forwarded-Proto $scheme;"
 # The address that the user types, and the location in nginx.

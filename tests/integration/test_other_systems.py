@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import DRAIN_S, ROOT, SYBLINE
+from tests.support.cluster import DRAIN_S, SYBLINE
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S, wait_for
 
@@ -18,7 +18,7 @@ async def test_cluster_runs_without_linux_specific_system_calls(tmp_path: Path) 
     data, said = tmp_path / "data", tmp_path / "said"
     ports = [f"--{name}-port={free_port()}" for name in ("grpc", "http", "peer")]
     environment = {"PATH": os.environ["PATH"], "SYBLINE_GRPC__DRAIN_S": DRAIN_S}
-    environment["PYTHONPATH"] = str(ROOT / "tests" / "integration" / "other_system")
+    environment["PYTHONPATH"] = str(Path(__file__).with_name("other_system"))
     with said.open("wb") as output:
         process = subprocess.Popen(
             [SYBLINE, "dev", "--members=1", "--demo", f"--data-dir={data}", *ports],

@@ -27,8 +27,8 @@ from sybline_operator.manifests import (
 from sybline_operator.manifests.common import Owner, Wanted
 from sybline_operator.names import KIND, Names
 from sybline_operator.resource.parsing import parse_spec
+from tests.support.repository import ROOT
 
-ROOT: Final = Path(__file__).parents[2]
 GOLDEN: Final = Path(__file__).parent / "golden"
 SPECS: Final = GOLDEN / "specs"
 EXAMPLES: Final = ROOT / "examples"

@@ -28,8 +28,8 @@ from sybline.telemetry.job_counts import JobCounts
 from sybline.telemetry.metrics import Metrics
 from tests.support.monitored import Machine, Member, queue
 from tests.support.operator_specs import operator_metrics
+from tests.support.repository import ROOT
 
-ROOT: Final = Path(__file__).parents[2]
 ALERTS: Final = ROOT / "charts/sybline-operator/files/alerts.yaml"
 FILES: Final = sorted(dashboards.FOLDER.glob("*.json"))
 # Prometheus adds these. The PodMonitor of a cluster also copies the label sybline.io/cluster of its pods.

@@ -4,7 +4,6 @@ import json
 import re
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 import yaml
@@ -14,8 +13,9 @@ from sybline_operator.status import resource_conditions
 from tests.operator.kube import CLUSTER, NOW, Kube, reconcile_once
 from tests.support.needs import missing
 from tests.support.operator_specs import SCHEMAS
+from tests.support.repository import ROOT
 
-PAGE = Path(__file__).parents[2] / "docs/operations/gitops.md"
+PAGE = ROOT / "docs/operations/gitops.md"
 
 
 def as_lua(value: object) -> str:

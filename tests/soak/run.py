@@ -29,9 +29,9 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster, http_get
 from tests.support.issuer import Issuer
 from tests.support.ports import free_port
 from tests.support.redis_server import RedisServer
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S, wait_for
 
-ROOT: Final = Path(__file__).resolve().parents[2]
 WORKERS: Final = ("jobs", "readers", "amqp", "celery")
 ATTEMPTS: Final = 2  # Of a poison message.
 ROTATION_S: Final = 4.0

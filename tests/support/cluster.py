@@ -421,11 +421,12 @@ class Cluster:
 @contextlib.contextmanager
 def started_by_forks() -> Iterator[None]:
     """Start members by forks for the time of a block, which takes a fraction of the CPU time."""
-    Member.starters = starters = {}
+    outer, starters = Member.starters, {}
+    Member.starters = starters
     try:
         yield
     finally:
-        Member.starters = None
+        Member.starters = outer
         for starter in starters.values():
             starter.close()
 

@@ -20,6 +20,7 @@ from sybline.auth.session_store import SessionStore, StoredSession, StoreOptions
 from tests.support.certificates import Authority, write_material
 from tests.support.ports import free_port
 from tests.support.redis_server import RedisServer
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -30,7 +31,7 @@ KEEP_MS = 3_600_000  # longer than any test
 RECOVERS_S = 240.0  # Redis may look for a new master several times on a busy machine
 LOGINS = 20  # at a time
 HOST = "Localhost"  # the package `redis` replaces `localhost` by its address, for which no certificate is valid here
-PAGE = (Path(__file__).parents[3] / "docs/operations/redis.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/operations/redis.md").read_text(encoding="utf-8")
 RIGHTS, SENTINEL_RIGHTS = re.findall(r"^ACL SETUSER [^+]*(.*)$", PAGE, flags=re.MULTILINE)
 
 

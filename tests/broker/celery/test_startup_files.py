@@ -2,11 +2,12 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-SOURCE = Path(__file__).parents[3] / "broker/src"
+from tests.support.repository import ROOT
+
+SOURCE = ROOT / "broker/src"
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ from tests.broker.celery.kombu_programs import DAY_S, receive, use
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, material, server_credentials
 from tests.support.manual_clock import ManualClock
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -249,7 +250,7 @@ async def test_worker_trusts_the_ca_in_the_syb_ca_variable(monkeypatch: pytest.M
 
 
 async def test_documented_role_is_sufficient_for_a_worker(api: Api) -> None:
-    page = (Path(__file__).parents[3] / "docs/celery.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/celery.md").read_text(encoding="utf-8")
     allowed = re.findall(r"--allow '?(\w+)(:\*)?", page)
     role = {"role": "celery", "actions": {action: f"allow{names}" for action, names in allowed}}
     async with api.client() as admin:

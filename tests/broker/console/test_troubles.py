@@ -1,7 +1,6 @@
 """The console's detection of queue problems."""
 
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,8 +8,9 @@ import pytest
 from sybline.console import troubles
 from sybline.console.troubles import Trend, find_queue_problems
 from sybline.v1 import queues_pb2 as pb
+from tests.support.repository import ROOT
 
-ALERTS = Path(__file__).parents[3] / "charts/sybline-operator/files/alerts.yaml"
+ALERTS = ROOT / "charts/sybline-operator/files/alerts.yaml"
 
 
 def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, overflow: str = "", **counts: Any) -> pb.Queue:

@@ -23,9 +23,10 @@ from sybline.state_machine.replies import Done
 from tests.support import first_release
 from tests.support.checkpoints import Checkpoint
 from tests.support.releases import THIS, stored_state
+from tests.support.repository import ROOT
 
 AFTER_ALL = versions.KNOWN + 1
-PAGE = Path(__file__).resolve().parents[3] / "docs/internals/state-machine.md"
+PAGE = ROOT / "docs/internals/state-machine.md"
 
 
 class ExtendedCommand(Command, frozen=True, tag=100):

@@ -1,7 +1,6 @@
 """The CRDs of SyblineQueue and SyblineUser agree with the operator, the broker and the manual."""
 
 import re
-from pathlib import Path
 
 from sybline.queue_options import Duration, Limit, Number, OneOf
 from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
@@ -10,6 +9,7 @@ from sybline_operator.resource.topology import QUEUE_KIND, QUEUE_OPTIONS, USER_K
 from sybline_operator.topology.resources import Reason
 from sybline_operator.topology.users import ACTIONS
 from tests.support.operator_specs import SCHEMAS
+from tests.support.repository import ROOT
 
 QUEUE, USER = (SCHEMAS[kind]["properties"]["spec"]["properties"] for kind in (QUEUE_KIND, USER_KIND))
 
@@ -38,5 +38,5 @@ def test_user_crd_fields_cover_every_resource_scoped_permission_action() -> None
 
 
 def test_every_topology_condition_reason_is_documented() -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/operator.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/operator.md").read_text(encoding="utf-8")
     assert [reason for reason in Reason if f"`{reason}`" not in page] == []

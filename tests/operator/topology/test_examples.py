@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterator
-from pathlib import Path
 
 import grpc
 import pytest
@@ -13,9 +12,9 @@ from sybline_operator.names import Names
 from sybline_operator.process.scaler import serve_scaler
 from sybline_operator.scaler import keda_pb2, keda_pb2_grpc
 from tests.operator.topology_world import KEY, World
+from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S
 
-ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples"
 FILES = sorted(str(each.relative_to(EXAMPLES)) for each in EXAMPLES.rglob("*.yaml"))
 # The examples that are applied before.
