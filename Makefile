@@ -71,8 +71,8 @@ run: $(RUNS)  ## three members on loopback: shows a failover, then serves until 
 shop: sync  ## a Django shop with a broker, Celery workers and traffic, to look at in the console
 	@exec $(BIN)/python examples/django-shop/run.py
 
-QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/promises tests/operator \
-  tests/simulation tests/release/test_inputs.py)
+QUICK := $(wildcard tests/integration/test_smoke.py tests/repository/test_*.py tests/unit tests/behaviour/features \
+  tests/behaviour/promises tests/simulation/test_*.py tests/repository/release/test_inputs.py)
 test: sync  ## the quick tests; they need only Python and make
 	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" --durations=10 $(QUICK)
 
@@ -80,15 +80,15 @@ test-all:  ## all tests but those on Kubernetes; CONTRIBUTING.md lists their too
 	@$(MAKE) --no-print-directory test
 	@$(MAKE) --no-print-directory -j2 slow-timed slow-beside
 
-# The API tests that depend most on the gRPC engine. Those in tests/broker/api/engines always run on both.
-PORTABLE_TESTS := -m 'not slow' $(patsubst %,tests/broker/api/test_%.py,server preauth publish_streams consume_streams)
-test-grpcio: sync  ## tests on the portable gRPC engine; TESTS=… instead of tests/broker/api
-	TESTS_GRPC_ENGINE=grpcio $(BIN)/pytest -q -n $(WORKERS) $(or $(TESTS),tests/broker/api)
+# The API tests that depend most on the gRPC engine. Those in tests/unit/broker/api/engines always run on both.
+PORTABLE_TESTS := -m 'not slow' $(patsubst %,tests/unit/broker/api/test_%.py,server preauth publish_streams consume_streams)
+test-grpcio: sync  ## tests on the portable gRPC engine; TESTS=… instead of tests/unit/broker/api
+	TESTS_GRPC_ENGINE=grpcio $(BIN)/pytest -q -n $(WORKERS) $(or $(TESTS),tests/unit/broker/api)
 
 # What `test` leaves out, in two parts. The first often waits for processes and timers. The second never looks at a
 # clock, so it can run in those pauses, with a low priority.
 AFTER_QUICK := $(QUICK:%=--except-quick=%)
-CLOCKLESS := tests/simulation tests/conservation tests/broker/state_machine $(wildcard tests/broker/storage/test_journal_*.py)
+CLOCKLESS := tests/simulation tests/unit/broker/state_machine $(wildcard tests/unit/broker/storage/test_journal_*.py)
 slow-timed:
 	@$(MAKE) --no-print-directory integration TESTS="$(AFTER_QUICK)"
 	@$(MAKE) --no-print-directory unit WORKERS=$$(($(WORKERS) + 1)) TESTS="--dist worksteal $(AFTER_QUICK) $(CLOCKLESS:%=--ignore=%)"
@@ -108,7 +108,7 @@ fmt: sync  ## format the code and correct lint errors where that is possible
 
 lint: sync
 	$(BIN)/ruff check . && $(BIN)/ruff format --check .
-	$(BIN)/python -m tests.complexity
+	$(BIN)/python -m tests.repository.complexity
 	$(BIN)/oxlint broker/src/sybline/console/static
 
 types: sync
@@ -119,7 +119,7 @@ imports: sync
 
 proto: sync  ## regenerate the code of the wire contracts
 	$(BIN)/python proto/generate.py
-	$(BIN)/python -m tests.broker.test_contract
+	$(BIN)/python -m tests.unit.broker.test_contract
 
 PROTO_MADE := broker/src/sybline/v1 operator/src/sybline_operator/scaler/keda_pb2* tests/data/contract.txt
 proto-check: proto
@@ -143,8 +143,8 @@ unit: sync  ## tests without processes: unit, property, replay, simulation
 	$(BIN)/pytest -n $(WORKERS) -m "not integration and not kubernetes" --durations=10 $(TESTS)
 
 # Of the quick tests, those that call other packages most.
-LOWEST_TESTS := tests/broker/api tests/broker/auth tests/broker/celery tests/broker/config tests/broker/http \
-  tests/broker/service tests/broker/telemetry tests/broker/tls tests/operator
+LOWEST_TESTS := tests/unit/broker/api tests/unit/broker/auth tests/unit/broker/celery tests/unit/broker/config tests/unit/broker/http \
+  tests/unit/broker/service tests/unit/broker/telemetry tests/unit/broker/tls tests/unit/operator
 lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproject.toml allows, in build/lowest
 	@mkdir -p build
 	.venv-tools/bin/uv venv -q --clear --python $(PYTHON) build/lowest
@@ -157,10 +157,10 @@ lowest: .venv-tools/.synced  ## quick tests with the oldest packages that pyproj
 
 .PHONY: test-installs
 test-installs: sync .venv-tools/.synced  ## the wheel alone and with each extra, and the client on its lowest dependencies; K=expression
-	$(BIN)/pytest --durations=5 -o tmp_path_retention_policy=failed -k '$(K)' tests/release/installs.py
+	$(BIN)/pytest --durations=5 -o tmp_path_retention_policy=failed -k '$(K)' tests/repository/release/installs.py
 
 # Those that start the most: members by `sybline dev`, commands, the client, the operator.
-NEWEST_TESTS := tests/integration/test_dev.py tests/broker/cli tests/broker/client tests/operator
+NEWEST_TESTS := tests/integration/commands/test_dev.py tests/unit/broker/cli tests/unit/broker/client tests/unit/operator
 newest: .venv-tools/.synced  ## tests with a newer Python, in build/newest (NEWEST=version or path, default 3.14)
 	@mkdir -p build
 	.venv-tools/bin/uv venv -q --clear --python $(or $(NEWEST),3.14) build/newest
@@ -172,26 +172,26 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
 	  -e '.[celery]' --group celery-suites
-	$(BIN)/python -m tests.celery_suites $(ONLY)
+	$(BIN)/python -m tests.frameworks.celery_suites $(ONLY)
 
 test-jobs: sync .venv-tools/.synced  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, taskiq, and Django's tasks; DJANGO_PYTHON=version or path (default 3.12)
-	JOBS_PYTHON=$(abspath $(BIN))/python $(BIN)/pytest tests/integration/jobs
+	JOBS_PYTHON=$(abspath $(BIN))/python $(BIN)/pytest tests/frameworks/jobs
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/jobs
 	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . celery==5.5.0 gevent 'taskiq==0.13.*' taskiq-aio-pika
-	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/integration/jobs/taskiq_column.py \
-	  tests/integration/jobs/test_celery_workers.py tests/integration/jobs/test_celery_pools.py tests/integration/jobs/test_celery_slots.py
+	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/frameworks/jobs/taskiq_column.py \
+	  tests/frameworks/jobs/test_celery_workers.py tests/frameworks/jobs/test_celery_pools.py tests/frameworks/jobs/test_celery_slots.py
 	.venv-tools/bin/uv venv -q --clear --python $(or $(DJANGO_PYTHON),3.12) build/django
 	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
-	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/integration/jobs/django_tasks.py
+	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/django_tasks.py
 
 .PHONY: test-comparison
 test-comparison: sync .venv-tools/.synced  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression, RELEASE=commit, ORACLE=commit
 	COMPARISON_FORM=$(FORM) COMPARISON_ORACLE=$(ORACLE) COMPARISON_RELEASE=$(RELEASE) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
-	  -o tmp_path_retention_policy=failed -k '$(K)' tests/comparison
+	  -o tmp_path_retention_policy=failed -k '$(K)' tests/frameworks/comparison
 
 .PHONY: test-released
 test-released: sync .venv-tools/.synced  ## the last release's own tests of public behaviour, against this program; RELEASE=commit, K=expression
-	$(BIN)/python -m tests.released $(RELEASE:%=--release %) -q -n $$(($(WORKERS) + 1)) --dist loadfile --durations=5 \
+	$(BIN)/python -m tests.upgrades.released $(RELEASE:%=--release %) -q -n $$(($(WORKERS) + 1)) --dist loadfile --durations=5 \
 	  -o tmp_path_retention_policy=failed -k '$(K)'
 
 # A test that has passed runs again once the product has changed.
@@ -203,70 +203,70 @@ test-long:  ## the long forms, of which CI runs a share; it resumes where it sto
 	TESTS_LONG_PASSED=$(CURDIR)/build/long/$(PRODUCT_SUM).txt $(MAKE) --no-print-directory -k ONLY= FORM=long $(or $(ONLY),$(LONG_PARTS))
 
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
-	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py
+	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/unit/broker/permissions/test_properties.py
 
 test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
-	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
+	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/interop/logins/keycloak.py tests/interop/logins/real_provider.py tests/interop/logins/rabbitmq_scopes.py
 
 .PHONY: test-flow
 test-flow: sync .venv-tools/.synced  ## the model of queues; flow control's tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences for each of five focuses (default 2000)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/flow $$(grep -o 'dramatiq==[0-9.]*' pyproject.toml)
 	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),2000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
-	  tests/broker/state_machine/queues/test_model.py tests/flow_control/clients.py
+	  tests/unit/broker/state_machine/queues/test_model.py tests/frameworks/flow_control/clients.py
 
 .PHONY: test-workers e2e-workers e2e-shop
 test-workers: sync .venv-tools/.synced  ## real workers through stops, crashes and outages, against the table in docs/long-jobs.md; K=events, ONLY=workers (a regular expression)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/workers -c requirements/dev.txt \
 	  $$(grep -oE '(dramatiq|nameko)==[0-9.]*' pyproject.toml)
 	WORKERS_ONLY='$(ONLY)' $(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist load --maxschedchunk 1 -rPf --show-capture stdout \
-	  --timeout 900 -k '$(K)' tests/workers/matrix.py
+	  --timeout 900 -k '$(K)' tests/frameworks/workers/matrix.py
 
 .PHONY: test-rollback
 test-rollback: sync  ## an upgrade with a held state version, and back to the last release after load, compaction and a repair
-	$(BIN)/pytest -rP --show-capture stdout tests/integration/held_upgrade.py
+	$(BIN)/pytest -rP --show-capture stdout tests/upgrades/mixed/held_upgrade.py
 
 # Ansible is large, and only the suite `management` needs it.
 test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites \
 	  $(if $(filter management,$(or $(ONLY),management)),,--excludes <(echo ansible))
-	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
+	$(BIN)/python -m tests.interop.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
 	  $(if $(RELEASE),--release $(RELEASE)) $(if $(SEED),--seed $(SEED)) $(if $(N),--sequences $(N)) $(ONLY)
 
 fuzz-amqp: sync .venv-tools/.synced  ## fuzz the AMQP codec and whole connections, in build/fuzz; SECONDS=n for each (default 100), ONLY=codec or connection
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
 	for target in $(or $(ONLY),codec connection); do \
-	  PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
+	  PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.simulation.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
 
 fuzz-grpc: sync .venv-tools/.synced  ## fuzz whole connections of the nghttp2 engine, in build/fuzz; SECONDS=n (default 180)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
-	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
+	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.simulation.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
 
 # One worker more than there are cores, because these tests wait for processes. The data of all would take over 25 GB.
 integration: sync  ## tests with real processes on loopback
 	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 \
-	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/support
+	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/frameworks/jobs tests/upgrades/mixed tests/support
 
 test-backup-interference: sync  ## an outage, and another command, at each request of each backup command
-	BACKUP_TRIALS=1/1 $(BIN)/pytest tests/integration/test_backup_interference.py
+	BACKUP_TRIALS=1/1 $(BIN)/pytest tests/integration/backups/test_backup_interference.py
 
 # Members that are processes may be killed before they report, and the console's tests need browsers.
 .PHONY: coverage
 coverage: sync  ## the lines and branches of the core that no test reaches; the pages are in build/coverage/html
 	$(BIN)/coverage erase
 	$(BIN)/coverage run -m pytest -q -n $(WORKERS) --dist worksteal --timeout=1800 -m "not integration" \
-	  --ignore=tests/broker/console $(addprefix tests/,broker features operator simulation conservation)
+	  --ignore=tests/unit/broker/console $(addprefix tests/,unit behaviour/features simulation)
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage html -q -d build/coverage/html
 	$(BIN)/coverage report
 
 .PHONY: test-guards
 test-guards: sync  ## disable each version guard outside the state machine, and see that a test fails; TESTS=files
-	$(BIN)/python -m tests.version_guards $(TESTS)
+	$(BIN)/python -m tests.upgrades.version_guards $(TESTS)
 
 .PHONY: rule-logs
 rule-logs: sync  ## let the releases write the logs of new or changed scenarios of versioned rules
-	$(BIN)/python -m tests.broker.state_machine.releases
+	$(BIN)/python -m tests.unit.broker.state_machine.releases
 
 explore: sync  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)
@@ -279,18 +279,18 @@ mutations: sync  ## switch off each safety rule and see that the simulator finds
 	$(BIN)/python -m tests.simulation.mutations
 
 chaos: sync  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options; DAMAGES=n: only the guarantees, with n damaged files; OPERATIONS=1: only alarms, and rollbacks beside backups
-	$(BIN)/python -m tests.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(DAMAGES),--damages $(DAMAGES)) $(if $(OPERATIONS),--operations) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
+	$(BIN)/python -m tests.faults.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(DAMAGES),--damages $(DAMAGES)) $(if $(OPERATIONS),--operations) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 .PHONY: chaos-jobs
 chaos-jobs: sync .venv-tools/.synced  ## a Django application with Celery or dramatiq on failing members (needs PostgreSQL and redis-server); SEED=first, N=seeds, RELEASE=commit, FAULTS="hang crash", SLACK=seconds
-	$(BIN)/python -m tests.job_faults $(if $(SEED),--seed $(SEED)) $(if $(N),--seeds $(N)) $(if $(RELEASE),--release $(RELEASE)) \
+	$(BIN)/python -m tests.faults.job_faults $(if $(SEED),--seed $(SEED)) $(if $(N),--seeds $(N)) $(if $(RELEASE),--release $(RELEASE)) \
 	  $(if $(FAULTS),--faults $(FAULTS)) $(if $(SLACK),--slack $(SLACK))
 
 chaos-members: sync  ## members come and go by the operator's commands while others are killed, with the checker
-	$(BIN)/python -m tests.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
+	$(BIN)/python -m tests.faults.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 power: sync  ## as chaos, and a killed member loses all writes that it had not synced; every second time all members
-	$(BIN)/python -m tests.chaos --power-loss $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
+	$(BIN)/python -m tests.faults.chaos --power-loss $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 # The benchmarks and soak tests, each below its description.
 ## the requests and the memory of a backup with 50 and with 8,640 kept ones, also in a write-once bucket
@@ -332,7 +332,7 @@ BENCH.batch-memory = tests.bench.batch_memory
 ## the memory of a program that lists, counts and deletes a million jobs
 BENCH.listing-memory = tests.bench.listing_memory
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
-BENCH.soak = tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
+BENCH.soak = tests.faults.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n
 BENCH.soak-connections = tests.bench.connection_soak $(if $(MINUTES),--minutes $(MINUTES))
 ## a member's disk use with 1 to 1,000 streams, and the cost of idle readers; MILLIONS=n messages
@@ -355,7 +355,7 @@ else
 endif
 
 examples: sync  ## the programs of docs/examples: built and run against a member
-	$(BIN)/pytest --durations=3 tests/examples
+	$(BIN)/pytest --durations=3 tests/behaviour/examples
 
 .PHONY: references
 references: sync  ## write the generated parts of the manual: references, the index of ADRs, redirects
@@ -365,7 +365,7 @@ docs: sync  ## build the manual into build/site; a broken link is an error
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
 pictures: sync  ## the pictures in docs/console.md (needs chromium)
-	$(BIN)/python -m tests.pictures
+	$(BIN)/python -m tests.repository.pictures
 
 E2E = $(BIN)/python -m tests.e2e.cluster run $(if $(KEEP),--keep) $(EXTRA_IMAGE:%=--extra-image %) --limit-s $(or $(LIMIT_S),$(if $(LONG),14400,1800)) -- $(MAKE) --no-print-directory
 
@@ -473,10 +473,10 @@ workflows:  ## check the GitHub workflows (needs actionlint)
 	actionlint .github/workflows/*
 
 test-containers: sync  ## compose.yaml and `docker run`, with the image of `make image` (needs Docker with Compose)
-	TAG=$(TAG) $(BIN)/pytest tests/release/test_containers.py
+	TAG=$(TAG) $(BIN)/pytest tests/repository/release/test_containers.py
 
 test-release: sync  ## a whole release in a registry on loopback (needs what `release` does, Cosign and docker-registry)
-	$(BIN)/pytest tests/release/test_release.py
+	$(BIN)/pytest tests/repository/release/test_release.py
 
 clean:  ## remove what the targets made, data of `make run` included
 	rm -rf .venv .venv-tools dev_data build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -17,7 +17,7 @@ from tests.support.id_lists import read_list
 from tests.support.long_forms import LongRun, ShortRun, deselect
 from tests.support.repository import ROOT
 
-pytest.register_assert_rewrite("tests.queue_model")
+pytest.register_assert_rewrite("tests.simulation.queue_model")
 
 # The examples of property tests are the same in each run, so that no change is refused for what it has not changed.
 # `make explore` looks for new ones. A hang ends with the test's own time-out.
@@ -41,7 +41,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "public: behaviour that the next release must keep; see tests/released")
+    config.addinivalue_line("markers", "public: behaviour that the next release must keep; see tests/upgrades/released")
     if passed := os.environ.get("TESTS_LONG_PASSED"):
         config.pluginmanager.register(LongRun(Path(passed), is_worker=hasattr(config, "workerinput")))
     elif os.environ.get("TESTS_SHORT") == "1":
@@ -50,7 +50,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark the tests of public behaviour, and deselect those that --except-quick names."""
-    public = read_list(ROOT / "tests/released/public.txt")
+    public = read_list(ROOT / "tests/upgrades/released/public.txt")
     for item in items:
         if item.nodeid in public:
             item.add_marker("public")

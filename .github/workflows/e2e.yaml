@@ -68,8 +68,8 @@ jobs:
       - if: matrix.suite == 'long'
         name: Test backups in S3, which the container of the job `test` skips
         run: >-
-          .venv/bin/pytest -m "" tests/broker/backup tests/integration/test_backup.py
-          tests/integration/test_backup_interference.py
+          .venv/bin/pytest -m "" tests/unit/broker/backup tests/integration/backups/test_backup.py
+          tests/integration/backups/test_backup_interference.py
       - if: matrix.suite == 'long'
         run: make e2e LONG=1
         env:

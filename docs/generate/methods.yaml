@@ -1,5 +1,5 @@
 # What the API reference says beside a method: the `sybline` command that calls it, or a remark.
-# tests/broker/cli/test_methods_page.py runs the commands in this order. Run `make references` after a change.
+# tests/unit/broker/cli/test_methods_page.py runs the commands in this order. Run `make references` after a change.
 
 Queues:
   CreateQueue: "`queues create orders --dead-letters`"

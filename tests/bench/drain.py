@@ -11,11 +11,11 @@ from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
+from tests.frameworks.workers.events import wait_until_stopped
+from tests.frameworks.workers.fleet import Fleet, running_fleet
+from tests.frameworks.workers.kinds import KINDS
 from tests.support.cluster import started_by_forks
 from tests.support.waiting import wait_for
-from tests.workers.events import wait_until_stopped
-from tests.workers.fleet import Fleet, running_fleet
-from tests.workers.kinds import KINDS
 
 WORKERS, SLOTS, SHORT_S, LONG_S, STEP_S = 3, 4, 0.1, 30, 0.5
 LONG_EVERY = 16  # They fill a third of the slots. With a multiple of WORKERS, one worker would get them all.

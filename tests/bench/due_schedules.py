@@ -12,7 +12,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.comparison import environments
+from tests.frameworks.comparison import environments
 from tests.support.cluster import Cluster
 from tests.support.postgres_server import PostgresServer
 from tests.support.processes import Processes, cpu_s

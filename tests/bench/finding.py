@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from celery import Celery
 
-from tests.amqp_suites.differential import frames
 from tests.bench.machine import resident_mib
 from tests.bench.own_cluster import OwnCluster
+from tests.interop.amqp_suites.differential import frames
 from tests.support.amqp import AmqpClient, Channel, body_frames, header_frame, method_frame
 from tests.support.client import Client, logged_in
 from tests.support.cluster import Cluster, Member

@@ -16,11 +16,11 @@ import pika
 
 import sybline
 from sybline import limits
-from tests.amqp_suites import brokers
 from tests.bench.peers.fleet import run_flow
 from tests.bench.peers.scenarios import Setup, tell
 from tests.bench.peers.sybline import Sybline
-from tests.flow_control.bounds import needed_burst
+from tests.frameworks.flow_control.bounds import needed_burst
+from tests.interop.amqp_suites import brokers
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.installing import build_go_programs
 from tests.support.processes import cpu_s

@@ -19,7 +19,7 @@ from pathlib import Path
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
-from tests.amqp_suites import brokers
+from tests.interop.amqp_suites import brokers
 from tests.support.amqp import body_frames, header_frame, method_frame
 from tests.support.cluster import SYBLINE
 

@@ -18,8 +18,8 @@ from sybline_operator.names import CLIENT_PORT, HTTP_PORT, OPERATOR_LABELS, PEER
 from sybline_operator.resource.parsing import parse_spec
 from tests.e2e.api_server import own_namespace
 from tests.e2e.kube import Failed, Json, Kube, wait_for
-from tests.operator.desired import OWNER
 from tests.support.needs import missing
+from tests.unit.operator.desired import OWNER
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.network_policies]
 

@@ -14,9 +14,9 @@ from sybline_operator.reconcile import Context, reconcile
 from tests.e2e import definitions, prometheus_operator
 from tests.e2e.api_server import cluster
 from tests.e2e.kube import Failed, Json, run, wait_for
-from tests.operator.every_pod import CHART, HIGH_MINIMUM, LIMITS, LOW_RATIO, SMALL_DEFAULTS, build_pods
-from tests.operator.forbidden import FORBIDDEN, Forbidden
-from tests.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render, specs
+from tests.unit.operator.every_pod import CHART, HIGH_MINIMUM, LIMITS, LOW_RATIO, SMALL_DEFAULTS, build_pods
+from tests.unit.operator.forbidden import FORBIDDEN, Forbidden
+from tests.unit.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render, specs
 
 pytestmark = pytest.mark.kubernetes
 IMAGE = "registry.invalid/sybline:none"

@@ -37,11 +37,11 @@ from sybline.state_machine.commands.batches import ConsumerCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.util.fail_stop import ExitOnError
-from tests.conservation.steps import Finding
 from tests.simulation.application import OpenEdge
 from tests.simulation.audit import Audit
 from tests.simulation.checked_state import CheckedState
 from tests.simulation.configurations import Configuration
+from tests.simulation.conservation.steps import Finding
 from tests.simulation.features import Features
 from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host

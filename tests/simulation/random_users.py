@@ -18,10 +18,18 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Reply
-from tests.conservation.observer import Observer
-from tests.conservation.routing import Binding
-from tests.conservation.scenario import ALL_QUEUES, AMQP_QUEUES, ARGUMENTS, EXCHANGES, QUEUES, SIZES, Scenario
-from tests.conservation.steps import UNIQUE_KEYS
+from tests.simulation.conservation.observer import Observer
+from tests.simulation.conservation.routing import Binding
+from tests.simulation.conservation.scenario import (
+    ALL_QUEUES,
+    AMQP_QUEUES,
+    ARGUMENTS,
+    EXCHANGES,
+    QUEUES,
+    SIZES,
+    Scenario,
+)
+from tests.simulation.conservation.steps import UNIQUE_KEYS
 from tests.simulation.features import PROCESS, Subscriber
 from tests.simulation.streams import Member
 from tests.support.replicas import header_set

@@ -21,7 +21,7 @@ from sybline.amqp.context import AmqpContext
 from sybline.amqp.server import AmqpServer
 from sybline.state_machine import versions
 from sybline.util.memory_budget import MemoryBudget
-from tests.amqp_suites.differential import frames
+from tests.interop.amqp_suites.differential import frames
 from tests.support.api_server import CLUSTER_ID, Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.ports import free_port

@@ -3,8 +3,8 @@
 import json
 
 from sybline_operator.json_object import Json
-from tests.operator.desired import NAMES
-from tests.operator.kube import CLAIM, CLUSTER, NOW, ROOT, Kube, settle
+from tests.unit.operator.desired import NAMES
+from tests.unit.operator.kube import CLAIM, CLUSTER, NOW, ROOT, Kube, settle
 
 BUCKET = {"url": "s3://backups/orders", "secretName": "s3", "endpoint": "http://127.0.0.1:1"}
 BACKUP = {"s3": BUCKET, "schedule": "@daily"}

@@ -28,12 +28,12 @@ from sybline.console.serving import serve
 from sybline.membership.configuration import MemberInfo
 from sybline.service.context import CertificateInUse
 from sybline.v1 import admin_pb2, vhosts_pb2
-from tests.broker.amqp.steps import pass_time
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.schedules import occurrence
+from tests.unit.broker.amqp.steps import pass_time
 
 SEED = 22
 # Queue: messages that come and go between two samples, and the user whose program consumes it.

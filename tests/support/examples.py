@@ -1,4 +1,4 @@
-"""The steps that the examples in tests/features share."""
+"""The steps that the examples in tests/behaviour/features share."""
 
 import asyncio
 from typing import Final

@@ -1,4 +1,4 @@
-"""Runs a program of tests/integration/jobs/programs with a real worker, and reads what its jobs have noted."""
+"""Runs a program of tests/frameworks/jobs/programs with a real worker, and reads what its jobs have noted."""
 
 import asyncio
 import os
@@ -23,7 +23,7 @@ class JobApp:
 
     def __init__(self, directory: Path, module: str, url: str) -> None:
         self.directory, self._module, self.url = directory, module, url
-        environment = {**os.environ, "BROKER_URL": url, "PYTHONPATH": str(ROOT / "tests/integration/jobs/programs")}
+        environment = {**os.environ, "BROKER_URL": url, "PYTHONPATH": str(ROOT / "tests/frameworks/jobs/programs")}
         self._options: dict[str, Any] = {"cwd": directory, "env": environment, "text": True}
         self._worker: subprocess.Popen[str] | None = None
         (directory / "results").mkdir()

@@ -16,8 +16,8 @@ from sybline_operator.planning.observation import (
     ObservedStatefulSet,
 )
 from sybline_operator.planning.restarts import DesiredTemplate
-from tests.operator import desired
-from tests.operator.world import NAMES, own_status
+from tests.unit.operator import desired
+from tests.unit.operator.world import NAMES, own_status
 
 
 def members(

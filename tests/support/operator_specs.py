@@ -12,7 +12,7 @@ from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, set
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import KIND
 from sybline_operator.resource.definitions import build_crds
-from tests.operator.topology_world import World
+from tests.unit.operator.topology_world import World
 
 VERSION = build_crds()[KIND]["spec"]["versions"][0]
 SCHEMA: Json = VERSION["schema"]["openAPIV3Schema"]

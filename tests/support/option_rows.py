@@ -1,4 +1,7 @@
-"""One queue for each option and for likely pairs of options. `tests/promises` tries each promise on each of them."""
+"""One queue for each option and for likely pairs of options.
+
+`tests/behaviour/promises` tries each promise on each of them.
+"""
 
 from sybline.queue_options.combinations import RETENTION_OPTIONS
 from tests.support.filter_model import call_as

@@ -1,0 +1,177 @@
+"""Starts three members, the databases and the processes of the application, and reads their notes."""
+
+import asyncio
+import json
+import os
+import random
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from pathlib import Path
+from urllib.parse import quote
+
+import sybline
+from sybline.addresses import format_amqp_url
+from sybline.v1 import queues_pb2, queues_pb2_grpc
+from tests.faults.chaos.alarms import add_settings_file
+from tests.faults.job_faults.checker import DEADLINE_S, HURRIED, History, Note
+from tests.faults.job_faults.plan import Plan
+from tests.faults.job_faults.proxy import Breaker, BreakingProxy
+from tests.frameworks.comparison import environments
+from tests.support import releases
+from tests.support.client import logged_in
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
+from tests.support.postgres_server import PostgresServer
+from tests.support.processes import Processes
+from tests.support.redis_server import RedisServer
+from tests.support.waiting import HANG_S
+
+QUEUES = ("default", "reports")
+WORKERS = ("worker1", "worker2")
+_SLOTS = "5"  # For a worker's two long jobs, for copies of the other worker's, and for short jobs.
+_POLL_S = 0.5
+
+
+class Scene:
+    """The application of a plan, with the package and the members of a release, or of this tree."""
+
+    def __init__(self, plan: Plan, directory: Path, release: str) -> None:
+        self.plan, self.directory = plan, directory
+        self.cluster = Cluster(directory / "members", amqp=True)
+        self.breaker = Breaker(random.Random(plan.seed))
+        self.unready_since_s: dict[int, float] = {}  # The proxy sends these members no new connections.
+        self.webs = ["web1", "web2", "web3", *([] if release else [HURRIED])]  # Release 0.9.0 has no deadline.
+        self._release = releases.installed(release) if release else None
+        self._processes = Processes()
+        self._proxies: list[BreakingProxy] = []
+        self.environment: dict[str, str] = {}  # Of a program that runs beside the application.
+        self._notes: list[Note] = []
+        self._url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        """Start everything, and leave it to `stack` to stop it."""
+        (self.directory / "notes").touch()
+        (self.directory / "long").mkdir()
+        postgres = stack.enter_context(PostgresServer())
+        self.redis = redis = RedisServer(self.directory / "redis", ["appendonly yes"])
+        stack.callback(redis.stop)
+        redis.start()
+        stack.enter_context(self.cluster)
+        await self._start_members()
+        urls = [format_amqp_url(each, ADMIN, ADMIN_PASSWORD, has_tls=False) for each in await self._listen(stack)]
+        path = [Path(__file__).with_name("programs"), (self._release.source if self._release else ROOT) / "broker/src"]
+        path += [environments.layer(self.plan.layer)] if self.plan.layer else []
+        scene = {"seed": self.plan.seed, "backend": self.plan.backend, "postgres": postgres.port, "redis": redis.port}
+        shared = {"PYTHONPATH": os.pathsep.join(map(str, path)), "SCENE": json.dumps(scene)}
+        self.environment = shared | {"PROCESS": "admin", "BROKER_URLS": urls[0]}
+        if self.plan.backend != "redis":
+            await self._call("migrate")
+        stack.callback(self._processes.stop)
+        for number, (name, arguments) in enumerate(self._list_programs().items()):
+            first = number % len(urls)
+            own = {"PROCESS": name, "BROKER_URLS": ";".join(urls[first:] + urls[:first])}
+            own |= {"DEADLINE_S": str(DEADLINE_S)} if name == HURRIED else {}
+            self._processes.start([environments.python(), *arguments], self.directory / f"{name}.log", shared | own)
+
+    async def _call(self, function: str) -> str:
+        """Call a function of the Celery application in a process of its own, and return what it prints."""
+        command = [environments.python(), "-c", f"import celery_site; celery_site.{function}()"]
+        return await asyncio.to_thread(
+            subprocess.check_output, command, env=self.environment, text=True, timeout=HANG_S
+        )
+
+    async def _start_members(self) -> None:
+        for member in self.cluster.members.values():
+            add_settings_file(member)
+            member.program = self._release.program if self._release else member.program
+        await self.cluster.start_and_wait()
+        if {"partition", "slow-start"} & set(self.plan.faults):
+            self.cluster.kill_all()
+            self.cluster.route_through_proxies()
+            await self.cluster.start_and_wait()
+
+    async def _listen(self, stack: AsyncExitStack) -> list[str]:
+        """Return the addresses for clients."""
+        members = [f"127.0.0.1:{each.amqp_port}" for each in self.cluster.members.values()]
+        if self.plan.has_one_address:
+            self._proxies = [BreakingProxy(self.breaker, members, is_ready=self._is_ready)]
+        elif {"broken-connections", "silent-path"} & set(self.plan.faults):
+            self._proxies = [BreakingProxy(self.breaker, [each]) for each in members]
+        else:
+            return members
+        return [(await stack.enter_async_context(each)).address for each in self._proxies]
+
+    @contextmanager
+    def silenced(self, member: int) -> Iterator[None]:
+        """Pass nothing between the application and a member, which stays healthy."""
+        with ExitStack() as stack:
+            for proxy in self._proxies:
+                stack.enter_context(proxy.silenced(f"127.0.0.1:{self.cluster[member].amqp_port}"))
+            yield
+
+    def _is_ready(self, index: int) -> bool:
+        return time.monotonic() < self.unready_since_s.get(index + 1, float("inf"))
+
+    def _list_programs(self) -> dict[str, list[str]]:
+        module = f"{self.plan.framework}_site"
+        webs = {name: ["-c", f"import {module}; {module}.web()"] for name in self.webs}
+        if self.plan.framework == "dramatiq":
+            return {name: ["-m", "dramatiq", module, "-p", "1", "-t", _SLOTS] for name in WORKERS} | webs
+        celery = ["-m", "celery", "-A", module]
+        # Remote control, gossip and mingle stay on, so a worker has several connections and exclusive queues.
+        options = ["-c", _SLOTS, "-Q", ",".join(QUEUES), "-l", "info"]
+        workers = {
+            name: [*celery, "worker", "-n", f"{name}@site", "-P", pool, *options]
+            for name, pool in zip(WORKERS, ("prefork", "threads"), strict=True)
+        }
+        return workers | {name: [*celery, "beat", "-l", "info"] for name in ("beat1", "beat2")} | webs
+
+    def history(self) -> History:
+        lines = (self.directory / "notes").read_text().split("\n")[len(self._notes) : -1]
+        self._notes += [Note(**json.loads(line)) for line in lines]
+        return History(self._notes, time.monotonic())
+
+    async def wait(self, condition: Callable[[History], bool], timeout_s: float) -> bool:
+        """Return whether a condition came true in time. Raise RuntimeError if a process of the application ends."""
+        ends_s = time.monotonic() + timeout_s
+        while not condition(self.history()):
+            self._processes.check()
+            if time.monotonic() > ends_s:
+                return False
+            await asyncio.sleep(_POLL_S)
+        return True
+
+    async def check_workers(self) -> list[str]:
+        """Return a violation for each worker that remote control does not reach. Raise as `wait` does."""
+        replies = (await self._call("ping")).split() if self.plan.framework == "celery" else None
+        self._processes.check()
+        return [f"{each} ignores a ping" for each in WORKERS if replies is not None and f"{each}@site" not in replies]
+
+    async def list_delivering_members(self) -> list[int]:
+        """Return the members that have delivered an unacked task."""
+        async with await logged_in(self.cluster[1].address) as client:
+            read = queues_pb2_grpc.QueuesStub(client.channel).GetQueue
+            requests = [queues_pb2.GetQueueRequest(name=each, with_consumers=True) for each in QUEUES]
+            queues = [(await read(each, metadata=client.metadata, timeout=HANG_S)).queue for each in requests]
+        names = {each.member for queue in queues for each in queue.consumers if each.unacked}
+        return sorted(int(each.removeprefix("member-")) for each in names)
+
+    async def count_unfinished(self) -> int:
+        async with sybline.connect(self._url) as broker:
+            queues = [await broker.queue_info(each) for each in QUEUES]
+        return sum(each.ready + each.leased + each.scheduled + each.delayed for each in queues)
+
+    async def read_dead_letters(self) -> set[str]:
+        """Return the names of the tasks that are dead letters."""
+        names = set()
+        async with sybline.connect(self._url) as broker:
+            for queue in [each + ("-dlq" if self.plan.framework == "celery" else ".XQ") for each in QUEUES]:
+                count = (await broker.queue_info(queue)).ready
+                async with broker.consume(queue, prefetch=count + 1) as consumer, asyncio.timeout(HANG_S):
+                    for _ in range(count):
+                        call = json.loads((await consumer.receive()).body)
+                        arguments = call[:2] if isinstance(call, list) else (call["args"], call["kwargs"])
+                        names.update(re.findall(r'"([a-z]+-\w+-\d+(?:/\w+)?)"', json.dumps(arguments))[-1:])
+        return names

@@ -1,0 +1,208 @@
+"""Real workers on three members: the limits through the leader's death, and the tutorial. See `make test-flow`."""
+
+import asyncio
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+import sybline
+from tests.frameworks.flow_control.bounds import needed_burst, peak_concurrency
+from tests.frameworks.flow_control.jobs import JOBS
+from tests.interop.amqp_suites.programs import building
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
+from tests.support.releases import FIFTH, SIXTH, installed
+from tests.support.transcripts import is_as_shown, read_blocks
+from tests.support.waiting import wait_for, wait_until
+
+pytestmark = pytest.mark.integration
+PER_S, BURST, MAX_UNACKED, GROUP_MAX_UNACKED = 10, 2, 3, 2
+POLICY = {"rate-limit": PER_S, "rate-burst": BURST, "max-unacked": MAX_UNACKED, "group-max-unacked": GROUP_MAX_UNACKED}
+DEADLINE_S = 180
+TUTORIAL = ROOT / "docs/tutorials/celery.md"
+
+
+class Shell(ExitStack):
+    """Runs commands beside a cluster."""
+
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
+        super().__init__()
+        self.cluster, self.directory = cluster, directory
+        self._environment = {
+            "PATH": f"{SYBLINE.parent}:{os.environ['PATH']}",
+            "PYTHONPATH": f"{ROOT}:{ROOT / 'build/flow'}",
+            "SYB_PASSWORD": ADMIN_PASSWORD,
+            "SYBLINE_URL": f"sybline://{','.join(cluster.addresses)}",
+            "XDG_CONFIG_HOME": str(directory),
+            "AMQP_URL": cluster.amqp_url(1),
+            "AMQP_URLS": cluster.amqp_url(1),
+        }
+
+    async def run(self, command: str) -> str:
+        options = {"cwd": self.directory, "env": self._environment, "timeout": DEADLINE_S}
+        ran = await asyncio.to_thread(
+            subprocess.run, ["bash", "-c", command], capture_output=True, text=True, **options
+        )
+        assert ran.returncode == 0, ran.stderr
+        return ran.stdout + ran.stderr
+
+    def start(self, command: str) -> None:
+        options = {"cwd": self.directory, "env": self._environment, "start_new_session": True}
+        process = self.enter_context(subprocess.Popen(["bash", "-c", f"{command}\nwait"], **options))
+        self.callback(os.killpg, process.pid, signal.SIGKILL)
+
+    async def wait_for_consumers(self, queue: str, count: int) -> None:
+        async def are_there() -> bool:
+            pages = [await self.cluster.metrics(each) for each in self.cluster.members]
+            return sum(page.get(f'sybline_queue_push_consumers{{queue="{queue}"}}', 0) for page in pages) == count
+
+        await wait_until(are_there, what=f"{count} consumers", deadline_s=DEADLINE_S, poll_s=1)
+
+
+@pytest.fixture
+async def shell(tmp_path: Path) -> AsyncIterator[Shell]:
+    with Cluster(tmp_path / "cluster", amqp=True, settings=STEADY) as cluster, Shell(cluster, tmp_path) as opened:
+        await cluster.start_and_wait()
+        yield opened
+
+
+def commands_of(client: str) -> tuple[str, str]:
+    """Return the commands of a worker and of the sender."""
+    if client == "go":
+        [program] = building.go("limited")
+        return str(program), f"{program} " + " ".join(
+            f"'{number} {group} {seconds}'" for number, group, seconds in JOBS
+        )
+    app = f"tests.frameworks.flow_control.{client}_app"
+    workers = {
+        "celery": f"celery -A {app} worker --concurrency 3 --hostname w$$",
+        "dramatiq": f"dramatiq_queue_prefetch=3 python -m dramatiq {app} --processes 1 --threads 3",
+    }
+    return workers[client], f"python -m {app}"
+
+
+@pytest.mark.parametrize("client", ["celery", "dramatiq", "go"])
+async def test_flow_control_limits_hold_across_a_leader_crash(shell: Shell, client: str) -> None:
+    def read_runs() -> list[tuple[str, str, float, float]]:
+        lines = map(str.split, file.read_text().split("\n")[:-1])
+        return [(number, group, float(start), float(end)) for number, group, start, end in lines]
+
+    (file := shell.directory / "runs").touch()
+    cluster, (worker, sender) = shell.cluster, commands_of(client)
+    await shell.run(f"sybline policies set limits '^jobs$' '{json.dumps(POLICY)}' && {sender}")
+    await shell.run("sybline queues pause jobs")
+    urls = [cluster.amqp_url(each) for each in cluster.members]
+    for first in range(len(urls)):  # A worker at each member, which fails over to the next.
+        shell.start(f"AMQP_URLS='{' '.join(urls[first:] + urls[:first])}' {worker} >worker-{first}.log 2>&1")
+    await shell.wait_for_consumers("jobs", len(urls))
+    assert json.loads(await shell.run("sybline queues show jobs --output json"))["totals"]["delivered"] in (0, "0")
+    await shell.run("sybline queues resume jobs")
+    await wait_for(
+        lambda: len(read_runs()) > len(JOBS) // 3, what="a third of the jobs", deadline_s=DEADLINE_S, poll_s=0.1
+    )
+    cluster[await cluster.wait_leader()].kill()
+    await wait_for(
+        lambda: len({run[0] for run in read_runs()}) == len(JOBS), what="all jobs", deadline_s=DEADLINE_S, poll_s=0.5
+    )
+    runs = read_runs()
+    burst = needed_burst([(start_s, start_s) for _, _, start_s, _ in runs], PER_S)
+    running = peak_concurrency(run[2:] for run in runs)
+    per_group = max(peak_concurrency(run[2:] for run in runs if run[1] == group) for group in "ab")
+    print(f"{client}: {len(runs)} runs, a burst of {burst:.1f}, {running} at once, {per_group} of one group")
+    assert burst <= BURST + MAX_UNACKED  # So many jobs may be between their delivery and their start.
+    assert running == MAX_UNACKED
+    assert per_group == GROUP_MAX_UNACKED or client == "dramatiq"  # It sends no headers.
+
+
+@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
+async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell, scheme: str) -> None:
+    def read_starts(retries: int) -> dict[str, float]:
+        lines = map(str.split, file.read_text().split("\n")[:-1])
+        return {task: float(at) for task, attempt, at in lines if int(attempt) == retries}
+
+    async def wait_for_runs(count: int) -> None:
+        await wait_for(lambda: len(read_starts(0)) >= count, what=f"{count} runs", deadline_s=DEADLINE_S, poll_s=0.1)
+
+    (file := shell.directory / "runs").touch()
+    [recipe] = (each.text for each in read_blocks(TUTORIAL) if each.title == "tasks.py")
+    (shell.directory / "tasks.py").write_text(recipe)
+    cluster = shell.cluster
+    url = ";".join(map(cluster.amqp_url, cluster.members))
+    if scheme == "sybline":
+        url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(cluster.addresses)}"
+    celery = f"AMQP_URL='{url}' PYTHONPATH=.:$PYTHONPATH celery -A tests.frameworks.flow_control.beat_app"
+    shell.start(f"{celery} worker --concurrency 2 >worker.log 2>&1")
+    await shell.wait_for_consumers("reports", 1)
+    for number in (1, 2):
+        shell.start(f"{celery} beat --loglevel info >beat{number}.log 2>&1")
+    await wait_for_runs(6)
+    cluster[await cluster.wait_leader()].kill()
+    await wait_for_runs(len(read_starts(0)) + 10)
+    firsts = read_starts(0)
+    await wait_for(lambda: firsts.keys() <= read_starts(1).keys(), what="each retry", deadline_s=DEADLINE_S, poll_s=0.1)
+
+
+async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:
+    waits_s = []
+    for block in read_blocks(TUTORIAL):
+        if block.language == "python":
+            (shell.directory / block.title).write_text(block.text)
+        elif block.title:
+            shell.start(block.text)
+            await shell.wait_for_consumers("reports", 4)
+        else:
+            for command, shown in block.commands():
+                printed = await shell.run(command)
+                print(f"$ {command}\n{printed}", end="")
+                assert is_as_shown(printed, shown)
+                waits_s += map(float, re.findall(r"started after ([\d.]+) s", printed))
+    unlimited_s, limited_s, _, unfair_s, _, fair_s, one_per_s, ten_per_s = waits_s
+    assert ten_per_s < 6 <= one_per_s
+    assert unlimited_s < 10 <= limited_s
+    assert fair_s < unfair_s / 4
+
+
+async def test_mixed_version_cluster_rejects_flow_control_options_but_accepts_their_defaults(
+    tmp_path: Path,
+) -> None:
+    with Cluster(tmp_path, members=3, settings=STEADY) as cluster:
+        cluster[3].program = (await asyncio.to_thread(installed, FIFTH)).program
+        await cluster.start_and_wait()
+        new, old = (sybline.connect(cluster[each].address, username=ADMIN, password=ADMIN_PASSWORD) for each in (1, 3))
+        async with new, old:
+            await new.create_queue("q", paused=False, max_unacked=0)
+            await new.update_queue("q", paused=False, rate_limit=0, message_ttl_ms=5_000)
+            with pytest.raises(sybline.BrokerError) as rejected:
+                await new.update_queue("q", paused=True)
+            assert rejected.value.reason == "MEMBERS_TOO_OLD"
+            assert (await old.queue_info("q")).options.message_ttl_ms == 5_000
+
+
+async def test_cluster_with_a_member_of_0_6_rejects_the_new_options_and_still_pauses(tmp_path: Path) -> None:
+    with Cluster(tmp_path, members=3, settings=STEADY) as cluster:
+        cluster[3].program = (await asyncio.to_thread(installed, SIXTH)).program
+        await cluster.start_and_wait()
+        new, old = (sybline.connect(cluster[each].address, username=ADMIN, password=ADMIN_PASSWORD) for each in (1, 3))
+        async with new, old:
+            await new.create_queue("q", unique_until="none", group_rate_limit=0)
+            for call in (
+                new.update_queue("q", unique_until="ack"),
+                new.update_queue("q", group_rate_limit=5),
+                new.create_queue("other", queue_type="quorum", arguments={"x-message-deduplication": True}),
+                new.update_group("q", "acme", paused=True),
+                old.update_group("q", "acme", paused=True),
+                old.group_exceptions("q"),
+            ):
+                with pytest.raises(sybline.BrokerError) as rejected:
+                    await call
+                assert rejected.value.reason == "MEMBERS_TOO_OLD"
+            with pytest.raises(sybline.BrokerError, match="does not know the option"):
+                await old.update_queue("q", unique_for_ms=5_000)
+            await new.update_queue("q", paused=True)
+            assert (await old.queue_info("q")).held_by == "paused"

@@ -1,0 +1,78 @@
+"""Backups of real members whose disks go back to an earlier copy. `make chaos` has longer runs."""
+
+import os
+import secrets
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.faults.chaos.rollbacks import run_rollbacks
+from tests.support import releases
+from tests.support.backups import Store, succeeded
+from tests.support.client import logged_in
+from tests.support.cluster import STEADY, Cluster
+
+pytestmark = pytest.mark.integration
+
+
+async def test_backups_after_a_rollback_stay_and_latest_restores_the_new_history(tmp_path: Path) -> None:
+    print(f"SEED={(seed := int(os.environ.get('SEED') or secrets.randbits(31)))}")
+    assert (await run_rollbacks(tmp_path, seed, members=1, rounds=1))["recognised"] == 1
+
+
+async def test_rollback_is_recognised_after_the_new_log_has_passed_the_old_end_in_the_same_term(tmp_path: Path) -> None:
+    store = Store(str(tmp_path / "store"))
+
+    async def run_and_back_up(messages: int) -> dict:
+        await cluster.start_and_wait()
+        async with await logged_in(member.address) as client:
+            await client.create_queue(queue := f"orders-{messages}")
+            for _ in range(messages):
+                await client.publish(queue, b"order")
+        taken = await store.backup(cluster)
+        await cluster.stop_all()
+        return taken
+
+    with Cluster(tmp_path, members=1, settings=STEADY) as cluster:
+        member = cluster[1]
+        await run_and_back_up(1)
+        shutil.copytree(member.data_dir, tmp_path / "copy")
+        abandoned = await run_and_back_up(10)
+        assert not abandoned["warning"]  # A restart is no rollback.
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(tmp_path / "copy", member.data_dir)
+        taken = await run_and_back_up(50)
+    assert taken["index"] > abandoned["index"]
+    assert f"backup {abandoned['id']} has, as after a rollback" in taken["warning"]
+
+
+async def test_rollback_that_release_0_6_did_not_record_fails_latest_until_the_next_backup(tmp_path: Path) -> None:
+    new, old = (
+        Store(str(tmp_path / "store"), program=each) for each in (None, releases.installed(releases.SIXTH).program)
+    )
+    with Cluster(tmp_path, members=1, settings=STEADY) as cluster:
+        member = cluster[1]
+        member.program = old.program
+        await cluster.start_and_wait()
+        await cluster.stop_all()
+        shutil.copytree(member.data_dir, tmp_path / "copy")
+        await cluster.start_and_wait()
+        async with await logged_in(member.address) as client:
+            await client.create_queue("orders")
+            for _ in range(50):
+                await client.publish("orders", b"abandoned")
+        abandoned = await old.backup(cluster)
+        await cluster.stop_all()
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(tmp_path / "copy", member.data_dir)
+        await cluster.start_and_wait()
+        await old.backup(cluster)
+        assert "no clear order" in (await new.verify("latest")).err
+        assert succeeded(await new.run("prune", "--keep", "1"))["deleted"] == []
+        taken = await new.backup(cluster, "--keep", "1")
+    assert f"backup {abandoned['id']} has, as after a rollback" in taken["warning"]
+    assert succeeded(await new.verify("latest"))[0]["id"] == taken["id"]
+    states = {each["id"]: (each["pinned"], each["before_rollback"]) for each in succeeded(await new.run("list"))}
+    assert states == {abandoned["id"]: (True, True), taken["id"]: (False, False)}
+    succeeded(await old.verify("all"))

@@ -1,0 +1,216 @@
+"""A worker's new connection takes over the leases and exclusive queues of its earlier one (T-16)."""
+
+import asyncio
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from sybline.amqp import connection, grace
+from sybline.state_machine import commands as c
+from tests.support.amqp import Amqp, Channel, Method, serving_amqp
+from tests.support.api_server import ADMIN
+from tests.unit.broker.amqp.steps import (
+    ONE_ATTEMPT,
+    counts,
+    drain,
+    ending,
+    fill,
+    pass_time,
+    settle,
+    take,
+    until,
+    with_queue,
+)
+
+RESUME, SECRET = "amq.sybline.resume", "0123456789abcdef"
+
+
+async def connect(member: Amqp, number: int, user: str = ADMIN, secret: str = SECRET, **arguments: Any) -> Channel:
+    channel = await member.channel(user, properties={"sybline.resume": {"worker": secret, "connection": number}})
+    await channel.call("queue.declare", queue=RESUME, passive=True, arguments=arguments)
+    return channel
+
+
+async def start_jobs(member: Amqp, *bodies: bytes, **arguments: Any) -> tuple[Channel, list[Method]]:
+    await with_queue(member, *bodies, arguments=ONE_ATTEMPT)
+    worker = await connect(member, 0, **arguments)
+    await worker.call("basic.consume", queue="q")
+    return worker, await take(worker, len(bodies))
+
+
+async def fetch_resumed(channel: Channel) -> list[Method]:
+    found = []
+    while (reply := await channel.call("basic.get", queue=RESUME)).name == "basic.getok":
+        found.append(reply)
+    return found
+
+
+def receipts(messages: list[Method]) -> list[str]:
+    return [each.properties["headers"]["x-sybline-receipt"] for each in messages]
+
+
+async def test_successor_gets_the_same_deliveries_and_fences_the_earlier_connection(member: Amqp) -> None:
+    earlier, jobs = await start_jobs(member, b"done", b"failed", b"unstarted")
+    later = await connect(member, 1, connections=[0])
+    resumed = await fetch_resumed(later)
+    assert ([each.body for each in resumed], receipts(resumed)) == ([each.body for each in jobs], receipts(jobs))
+    assert len(set(receipts(jobs))) == 3
+    assert ending(await earlier.client.wait_for_end()) == ("connection", 320)
+    await pass_time(member, 60)
+    assert counts(member) == (0, 3)
+
+    later.send("basic.ack", delivery_tag=1)
+    later.send("basic.reject", delivery_tag=2, requeue=True)
+    await later.call("queue.declare", queue=RESUME, passive=True, arguments={"release": [3]})
+    assert await drain(await member.channel()) == [b"unstarted"]  # Only the release has cost no attempt.
+
+
+async def test_receipt_differs_in_a_history_that_repeats_the_id_and_the_time(member: Amqp) -> None:
+    _, jobs = await start_jobs(member, b"job")
+    state = member.api.log.machine._state
+    state.term_starts = tuple(structs.replace(each, origin=each.origin + 1) for each in state.term_starts)
+    [other] = receipts(await fetch_resumed(await connect(member, 1, connections=[0])))
+    assert other != receipts(jobs)[0]
+
+
+async def test_next_successor_finds_the_leases_whether_or_not_the_last_response_arrived(member: Amqp) -> None:
+    await start_jobs(member, b"job")
+    await connect(member, 1, connections=[0])
+    assert [each.body for each in await fetch_resumed(await connect(member, 3, connections=[0, 1, 2]))] == [b"job"]
+
+
+@pytest.mark.parametrize(("user", "secret"), [(ADMIN, SECRET.upper()), ("ann", SECRET)])
+async def test_another_process_or_user_takes_nothing(member: Amqp, user: str, secret: str) -> None:
+    await member.api.add_user("ann")
+    member.api.log.apply(c.AssignRole(member.api.admin, "ann", "ROOT"))
+    worker, _ = await start_jobs(member, b"job")
+    await worker.call("queue.declare", queue="own", exclusive=True)
+    other = await connect(member, 1, user, secret, connections=[0])
+    assert await fetch_resumed(other) == []
+    assert ending(await other.ask("queue.declare", queue="own", exclusive=True)) == ("channel", 405)
+    worker.send("basic.ack", delivery_tag=1)
+    await settle(worker)
+    assert counts(member) == (0, 0)
+
+
+@pytest.mark.parametrize("connections", [[0], []])
+async def test_exclusive_queue_keeps_its_messages_and_ends_with_its_new_connection(member, connections) -> None:
+    earlier = await connect(member, 0)
+    await fill(earlier, "own", exclusive=True, auto_delete=True)
+    await earlier.call("basic.qos", prefetch_count=1)
+    await earlier.call("basic.consume", queue="own")
+    await fill(earlier, "own", b"first", b"second", exclusive=True, auto_delete=True)
+    await connect(member, 1, connections=connections)
+    later = await connect(member, 2)
+    await later.call("queue.declare", queue="own", exclusive=True, auto_delete=True)
+    await earlier.client.drop()
+    await pass_time(member, 20)
+    assert b"second" in await drain(later, "own")
+    await later.client.close()
+    assert counts(member, "own") is None
+
+
+async def test_reset_requeues_at_once_without_a_grace(member: Amqp) -> None:
+    worker, _ = await start_jobs(member, b"one", b"two")
+    await worker.client.drop()
+    await until(lambda: counts(member) == (2, 0))
+
+
+async def test_reset_keeps_the_jobs_for_the_grace(member: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(grace, "_POLL_S", 0.01)
+    worker, _ = await start_jobs(member, b"one", b"two", grace=300_000)
+    await worker.client.drop()
+    await until(lambda: member.server.count().connections == 1)
+    await pass_time(member, 60)
+    later = await connect(member, 1, connections=[0], grace=50)
+    assert len(await fetch_resumed(later)) == 2
+    await later.client.drop()
+    await until(lambda: counts(member) == (2, 0))
+
+
+async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp: Amqp) -> None:
+    worker, _ = await start_jobs(amqp, b"job")
+    stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
+    assert ending(await worker.client.wait_for_end()) == ("connection", 320)
+    for client in amqp.clients:
+        await client.drop()
+    await stopping
+    await amqp.server.drain(3600)
+    assert counts(amqp) == (0, 1)
+
+
+async def test_stopping_member_closes_the_other_consumers_of_the_worker(amqp: Amqp) -> None:
+    worker, _ = await start_jobs(amqp, b"job")
+    own = await worker.client.channel()
+    await fill(own, "other", b"message")
+    await own.call("basic.consume", queue="other")
+    await own.receive()
+    await amqp.server.drain(0.1)
+    await until(lambda: (counts(amqp), counts(amqp, "other")) == ((0, 1), (1, 0)))
+
+
+async def test_stopping_member_waits_until_all_members_can_resume() -> None:
+    async with serving_amqp(version=10) as amqp:
+        worker, _ = await start_jobs(amqp, b"job")
+        await amqp.server.wait_for_acks(0.3)
+        assert amqp.connection_of(worker.client).is_open
+        assert [each["event"] for each in amqp.logs].count("amqp_drain_timed_out") == 1
+
+
+async def test_connection_from_before_the_upgrade_passes_its_queue_on_afterwards() -> None:
+    async with serving_amqp(version=10) as amqp:
+        await fill(await connect(amqp, 0), "own", b"command", exclusive=True)
+        assert ending(await (await connect(amqp, 1)).ask("queue.declare", queue="own", exclusive=True))[1] == 405
+        amqp.api.log.apply(c.RaiseVersion(11))
+        assert await drain(await connect(amqp, 2, connections=[0]), "own") == [b"command"]
+
+
+async def test_member_without_a_leader_sends_the_worker_on_and_keeps_its_jobs(member: Amqp, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.limits.RESUMABLE_LEADERLESS_S_MAX", 0.02)
+    monkeypatch.setattr(grace, "_POLL_S", 0.01)
+    monkeypatch.setattr(connection, "CLOSE_S", 0.05)
+    worker, _ = await start_jobs(member, b"job")
+    member.api.log.has_leader = False
+    assert ending(await worker.client.wait_for_end()) == ("connection", 320)
+    member.api.log.has_leader = True
+    await pass_time(member, 10)
+    assert len(await fetch_resumed(await connect(member, 1, connections=[0]))) == 1
+
+
+async def test_resumed_job_keeps_its_age_for_the_consumer_timeout(member: Amqp) -> None:
+    await with_queue(member, b"stuck", arguments={"x-consumer-timeout": 60_000})
+    worker = await connect(member, 0)
+    await worker.call("basic.consume", queue="q")
+    await worker.receive()
+    await pass_time(member, 50)
+    later = await connect(member, 1, connections=[0])
+    await fetch_resumed(later)
+    await pass_time(member, 15)
+    assert ending(await later.receive()) == ("channel", 406)
+
+
+async def test_receipt_of_a_publisher_is_replaced(member: Amqp) -> None:
+    publisher = await with_queue(member)
+    worker = await connect(member, 0)
+    await worker.call("basic.consume", queue="q")
+    for _ in range(2):
+        publisher.publish("q", b"job", headers={"x-sybline-receipt": "forged", "own": 1})
+    jobs = await take(worker, 2)
+    assert len({"forged", *receipts(jobs)}) == 3
+    assert jobs[0].properties["headers"]["own"] == 1
+
+
+@pytest.mark.parametrize(
+    "arguments", [{"grace": 300_001}, {"grace": "1s"}, {"connections": 1}, {"release": [7]}, {"lease": 1}]
+)
+async def test_invalid_argument_closes_the_channel(member: Amqp, arguments: dict[str, Any]) -> None:
+    channel = await connect(member, 0)
+    assert ending(await channel.ask("queue.declare", queue=RESUME, arguments=arguments)) == ("channel", 406)
+
+
+@pytest.mark.parametrize("identity", [True, {"worker": "short", "connection": 1}, {"worker": SECRET, "connection": 0}])
+async def test_invalid_or_repeated_identity_is_rejected(member: Amqp, identity: object) -> None:
+    await connect(member, 0)
+    assert ending(await (await member.dial()).log_in(properties={"sybline.resume": identity})) == ("connection", 530)
+    assert ending(await (await member.channel()).ask("queue.declare", queue=RESUME)) == ("channel", 406)

@@ -1,0 +1,241 @@
+"""`sybline jobs`, `--tenant`, and the errors and help of the command line."""
+
+import asyncio
+import json
+
+import pytest
+
+from sybline.cli.main import build_parser, main
+from sybline.client import job_queues
+from sybline.v1 import queues_pb2 as pb
+from tests.support.python_client import connect, total
+
+STATES = ("waiting", "scheduled", "running", "retrying", "failed")
+
+
+@pytest.fixture
+async def broker(api):
+    async with connect(api) as opened:
+        for name in ("mail", "shop"):
+            await opened.create_queue(name, job_figures="always", group_max_unacked=2, dead_letters=True)
+        await opened.create_queue("events")
+        await opened.publish("events", b"no job", group="acme")
+        yield opened
+
+
+async def send(broker, queue, id_, tenant="acme", retries=0, **options):
+    headers = {"task": "shop.invoice", "id": id_, "retries": str(retries)}
+    await broker.publish(queue, b"[[7], {}, {}]", headers, group=tenant, **options)
+
+
+async def fail(broker, queue, id_, tenant="acme"):
+    await send(broker, queue, id_, tenant)
+    async with broker.consume(queue) as consumer:
+        await (await consumer.receive()).reject(error=f"KeyError: {id_}")
+
+
+async def read(typed, command):
+    return json.loads((await typed(f"jobs {command} --output json"))[1])
+
+
+async def list_ids(typed, flags=""):
+    return "".join(sorted(each["job_id"] for each in (await read(typed, f"list {flags}"))["jobs"]))
+
+
+async def test_each_count_is_that_of_the_jobs_listed_in_its_state(broker, typed):
+    await fail(broker, "shop", "f")
+    await send(broker, "shop", "r")
+    async with broker.consume("shop", prefetch=1) as consumer:
+        await consumer.receive()
+        await typed("queues pause shop")
+        await send(broker, "shop", "w")
+        await send(broker, "shop", "s", delay="1d")
+        await send(broker, "shop", "t", retries=1, delay="1d")
+        await send(broker, "shop", "u", retries=1)
+        mail, shop = (await read(typed, ""))["queues"]
+        assert [shop[each] for each in (*STATES, "workers")] == [1, 1, 1, 2, 1, 1]
+        assert [mail[each] for each in (*STATES, "workers")] == [0] * 6
+        assert [await list_ids(typed, f"--state {each}") for each in STATES] == ["w", "s", "r", "tu", "f"]
+        texts = [(await typed(f"jobs {each}"))[1] for each in ("", "list", "show f", "show shop w")]
+    assert not [word for word in ("group", "blocked", "unacked", "dlq") if word in "".join(texts).lower()]
+
+
+@pytest.mark.parametrize(
+    ("cause", "sentence", "value"),
+    [
+        ("update shop --tenant acme --max-running 1", "Tenant acme has 4 jobs, and may run only 1 at a time.", "9"),
+        ("update shop --max-running 1", "The queue may run only 1 job at a time.", "9"),
+        ("update shop --rate-limit 1/h --rate-burst 1", "The queue is at its rate limit of 1/h.", "0"),
+        ("update shop --tenant acme --rate-limit 1/h --rate-burst 1", "jobs, and a rate limit of 1/h.", "0"),
+        ("pause shop --tenant acme", "Tenant acme has 4 jobs, and is paused.", ""),
+        ("pause shop", "The queue is paused.", ""),
+    ],
+)
+async def test_printed_remedy_ends_the_wait(broker, typed, cause, sentence, value):
+    await typed("queues update shop --tenant-max-running 50")
+    assert (await typed(f"queues {cause}"))[0] == 0
+    for each in "abcd":
+        await send(broker, "shop", each)
+    async with broker.consume("shop", prefetch=10) as consumer:
+        held = [await consumer.receive()] if value else []
+        wait = (await read(typed, ""))["queues"][1]["waits"][-1]
+        assert wait["text"].endswith(sentence)
+        remedy = wait["remedy"].removeprefix("sybline ").replace(" N", f" {value}").replace("RATE", value)
+        assert (await typed(remedy))[0] == 0
+        held += [await consumer.receive() for _ in range(4 - len(held))]
+        assert (await read(typed, ""))["queues"][1]["waits"] == []
+
+
+async def test_queue_that_never_had_a_worker_is_found_by_its_jobs(broker, typed):
+    await broker.create_queue("new")
+    await send(broker, "new", "a")
+    status, text = await typed("jobs")
+    assert (status, "new: No worker takes jobs from this queue." in text, "events" in text) == (0, True, False)
+
+
+async def test_changes_cover_all_job_queues_and_only_the_matches(api, broker, typed):
+    for queue, id_, tenant in (("mail", "a", "acme"), ("shop", "b", "acme"), ("shop", "c", "globex")):
+        await fail(broker, queue, id_, tenant)
+    await send(broker, "shop", "d", delay="1d")
+    for change in ("retry", "run-now", "cancel"):
+        assert (await typed(f"jobs {change} --yes"))[0] == 2
+        assert (await typed(f"jobs {change} --yes --all --tenant acme"))[0] == 2
+    assert "whole name" in (await typed("jobs retry --job invoice"))[1]
+    assert await typed("jobs retry --tenant acme") == (0, "2 jobs retried (1 in mail, 1 in shop)")
+    assert await list_ids(typed, "--state failed --error KeyError") == "c"
+    assert await list_ids(typed, "--state failed --since 2101-01-01T00:00Z") == ""
+    assert await typed("jobs run-now --job-id d --yes") == (0, "1 job made due (1 in shop)")
+    assert "3 jobs would be cancelled" in (await typed("jobs cancel --all"))[1]
+    assert await typed("jobs cancel mail --all --yes") == (0, "1 job cancelled (1 in mail)")
+    async with broker.consume("shop", prefetch=1) as consumer:
+        await typed("queues update shop --max-running 1")
+        await consumer.receive()
+        await typed("queues pause shop")
+        status, text = await typed("jobs cancel --all --yes")
+        assert (status, "matching job" in text and "stayed" in text) == (1, True)
+    assert (total(api, "shop-dlq"), total(api, "events")) == (1, 1)
+    assert await typed("jobs cancel --state failed --yes") == (0, "1 job cancelled (1 in shop)")
+
+
+async def test_cancel_spares_the_jobs_that_arrive_during_its_question(broker, typed, monkeypatch):
+    await send(broker, "shop", "a")
+    loop = asyncio.get_running_loop()
+
+    def confirm(_question):
+        for queue in ("mail", "shop"):
+            asyncio.run_coroutine_threadsafe(send(broker, queue, "b"), loop).result()
+        return True
+
+    monkeypatch.setattr("sybline.cli.runner.is_confirmed", confirm)
+    assert await typed("jobs cancel --all") == (0, "1 job cancelled (1 in shop)")
+    assert await list_ids(typed) == "bb"
+
+
+@pytest.mark.parametrize("letters", ["actors.XQ", "shared"])
+async def test_failed_jobs_are_found_behind_a_routing_key(api, broker, typed, letters):
+    await broker.create_queue(letters)
+    await broker.create_queue("actors", job_figures="always", dead_letter_routing_key=letters)
+    await fail(broker, "actors", "a")
+    counts = {each["queue"]: each["failed"] for each in (await read(typed, ""))["queues"]}
+    assert counts == {"mail": 0, "shop": 0} | ({"actors": None, "shared": 1} if letters == "shared" else {"actors": 1})
+    assert (await read(typed, "list actors"))["complete"] == (letters != "shared")
+    assert (await read(typed, "show a"))["state"] == "failed"
+    assert (await read(typed, "cancel --all --yes"))["changed"] == 0
+    assert (await read(typed, "retry --all"))["changed"] == total(api, "actors") == 1
+
+
+async def test_partial_answers_say_so(broker, typed, monkeypatch):
+    monkeypatch.setattr(job_queues, "_EXAMINED_MAX", 2)
+    for each in "abc":
+        await send(broker, "shop", each)
+    _, text = await typed("jobs")
+    assert all(each in text for each in (" 0+ ", "Incomplete: Retries were not all counted"))
+    assert "Incomplete: More than 2 jobs match" in (await typed("jobs list --count 2"))[1]
+    assert (await read(typed, "list --count 3"))["complete"]
+    assert "Incomplete: Queue mail has no job history" in (await typed("jobs history"))[1]
+
+
+async def test_forbidden_queue_makes_a_change_incomplete(api, broker, typed, monkeypatch):
+    await fail(broker, "mail", "a")
+    await fail(broker, "shop", "b")
+    await typed("roles create support --allow PeekQueue:* --allow RedriveQueue:* --deny PeekQueue:mail")
+    await api.add_user("ann", "support")
+    monkeypatch.setenv("SYB_PASSWORD", "ann")
+    monkeypatch.setattr("tests.unit.broker.cli.conftest.ADMIN", "ann")
+    status, text = await typed("jobs retry --tenant acme")
+    assert status == 1
+    assert text.startswith("1 job retried (1 in shop)\nIncomplete: Queue mail-dlq was not searched: ")
+
+
+async def test_history_merges_the_queues_newest_first(api, broker, typed):
+    for queue in ("mail", "shop"):
+        await typed(f"queues update {queue} --job-history 1d")
+    for queue, id_ in (("shop", "a"), ("mail", "b"), ("shop", "c")):
+        await fail(broker, queue, id_)
+        api.log.advance(1)
+    await api.server.services.gate.multiplexer.jobs.recorder.flush()
+    runs = (await read(typed, "history --state failed --tenant acme"))["runs"]
+    assert [(each["queue"], each["job_id"]) for each in runs] == [("shop", "c"), ("mail", "b"), ("shop", "a")]
+    assert (await read(typed, "history --state done"))["runs"] == []
+    await api.server.services.job_figures.report()
+    assert len((await read(typed, "figures --job shop.invoice"))["jobs"]) == 2
+    assert (await read(typed, "figures --job other"))["jobs"] == []
+
+
+async def test_old_commands_take_a_tenant_and_point_to_failed_jobs(broker, typed):
+    await fail(broker, "shop", "a")
+    hint = "its dead letters have a match: sybline queues peek shop-dlq --error KeyError"
+    assert (await typed("queues peek shop --error KeyError"))[1].endswith(hint)
+    assert await typed("queues peek shop --error OSError") == (0, "no message matches")
+    assert (await typed("queues count shop-dlq --by tenant"))[1].split()[:4] == ["MESSAGES", "TENANT", "1", "acme"]
+    assert (await typed("queues pause shop --tenant acme"))[1].startswith("tenant acme of queue shop is paused")
+
+
+def test_busy_workers_are_named_only_if_no_limit_explains_the_wait():
+    queue = pb.Queue(routing_keys=["q"], counts={"ready": 9, "leased": 2}, options={"job_figures": "always"})
+    assert [each.kind for each in job_queues.explain_waits(queue, 1)] == ["busy"]
+    queue.flow.held_by = "max_unacked"
+    assert [each.kind for each in job_queues.explain_waits(queue, 1)] == ["max_running"]
+
+
+def walk(parser):
+    yield parser
+    for action in parser._actions:
+        for command in action.choices.values() if isinstance(action.choices, dict) else ():
+            yield from walk(command)
+
+
+def test_every_flag_for_groups_has_one_for_tenants():
+    actions = [action for parser in walk(build_parser()) for action in parser._actions]
+    flags = [(flag, action) for action in actions for flag in action.option_strings if flag.startswith("--group")]
+    assert flags
+    assert [flag for flag, action in flags if flag.replace("group", "tenant") not in action.option_strings] == []
+
+
+def test_help_has_each_command_under_one_heading_and_begins_with_jobs():
+    parser = build_parser()
+    commands = [each.prog.split()[1] for each in walk(parser) if len(each.prog.split()) == 2]
+    assert sorted(name for names in parser.sections.values() for name in names) == sorted(commands)
+    assert "everyday commands:\n  jobs " in parser.format_help()
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("queus", "did you mean queues?"),
+        ("jobs retyr", "did you mean retry?"),
+        ("jobs list --tennant=a", "did you mean --tenant?"),
+        ("jobs list --state faild", "did you mean failed?"),
+        ("queues peek q --state failed", "use --job-state failed"),
+        ("queues update q --rate-limit fast", "a rate such as 100/m"),
+        ("jobs --vhost a cancel --all", "put the options after the command cancel"),
+        ("jobs cancel --tenant a --group b", "give only one"),
+        ("queues purge q --group a --tenant b", "give only one"),
+        ("jobs cancel  --all", "must not be empty"),
+    ],
+)
+def test_wrong_arguments_get_a_hint_after_one_line_of_usage(line, hint, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(line.split(" "))
+    _, error = capsys.readouterr().err.splitlines()
+    assert hint in error
