@@ -2,7 +2,7 @@
 
 The compiler's output demands a protobuf and a grpcio as new as the compiler, which would lock many applications out of
 the client. An old compiler has no wheels for new Pythons. So the few lines that need new versions are removed here, and
-`make test-installs` runs the result on the lowest versions that pyproject.toml allows.
+`make test SUITE=installs` runs the result on the lowest versions that pyproject.toml allows.
 """
 
 import re

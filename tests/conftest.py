@@ -20,7 +20,7 @@ from tests.support.repository import ROOT
 pytest.register_assert_rewrite("tests.simulation.queue_model")
 
 # The examples of property tests are the same in each run, so that no change is refused for what it has not changed.
-# `make explore` looks for new ones. A hang ends with the test's own time-out.
+# `make test SUITE=explore` looks for new ones. A hang ends with the test's own time-out.
 settings.register_profile("sybline", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 settings.register_profile("explore", settings.get_profile("sybline"), derandomize=False, max_examples=1_000)
 settings.load_profile("sybline")

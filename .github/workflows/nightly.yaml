@@ -10,39 +10,41 @@ env:
   TESTS_MUST_RUN: "1"
 jobs:
   nightly:
-    name: ${{ matrix.target }}
+    name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        target:
-          - test-amqp ONLY="sequences differential py-amqp go kombu aio-pika programs" N=2000
-          - test-amqp ONLY="queues permissions streams" N=1000
-          - test-amqp ONLY=management
-          - test-amqp ONLY=migration
-          - test-celery
-          - test-celery SETUP=1
-          - test-comparison FORM=long
-          - test-comparison FORM=pre
-          - test-jobs
+        suite:
+          - amqp ONLY="sequences differential py-amqp go kombu aio-pika programs" N=2000
+          - amqp ONLY="queues permissions streams" N=1000
+          - amqp ONLY=management
+          - amqp ONLY=migration
+          - celery
+          - celery SETUP=1
+          - comparison FORM=long
+          - comparison FORM=pre
+          - jobs
           - integration TESTS="-k 'test_celery_batches or test_poison_jobs or test_beats'" GROUP_TASKS=10000 POISON_ATTEMPTS=5 BEAT_ROUNDS=20
           - examples
-          - test-workers
-          - test-flow
-          - test-logins
-          - test-permissions
-          - test-rollback
-          - test-guards
-          - fuzz-amqp fuzz-grpc SECONDS=1200
+          - workers
+          - flow
+          - logins
+          - permissions
+          - rollback
+          - guards
+          - fuzz-amqp SECONDS=1200
+          - fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4
           - mutations
           - explore
-          - chaos chaos-members
+          - chaos
+          - chaos-members
           - chaos STREAMS=1
           - chaos-jobs N=20
           - power
-          - test-backup-interference
+          - backup-interference
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1  # v7.0.1
         with:
@@ -58,15 +60,15 @@ jobs:
           sudo apt-get update -qq
           sudo apt-get install -qq --no-install-recommends redis-server postgresql jq nagios-plugins-rabbitmq libnghttp2-14
           echo "$CONDA/condabin" >>"$GITHUB_PATH"  # installs RabbitMQ
-      - if: matrix.target == 'examples'
+      - if: matrix.suite == 'examples'
         name: Install grpcurl
         run: |
           conda create -y -q -p "$RUNNER_TEMP/grpcurl" --override-channels -c conda-forge grpcurl
           echo "$RUNNER_TEMP/grpcurl/bin" >>"$GITHUB_PATH"
-      - name: make ${{ matrix.target }}
+      - name: make test SUITE=${{ matrix.suite }}
         env:
-          TARGET: ${{ matrix.target }}
-        run: xargs make <<<"$TARGET"
+          ARGUMENTS: ${{ matrix.suite }}
+        run: xargs make test <<<"SUITE=$ARGUMENTS"
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f  # v7.0.0
         if: failure()
         with:

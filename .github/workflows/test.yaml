@@ -45,7 +45,7 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
           python-version: "3.11"
-      - run: make lowest
+      - run: make test SUITE=lowest
   newest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -57,7 +57,7 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
           python-version: "3.14"
-      - run: make newest
+      - run: make test SUITE=newest
   containers:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -68,4 +68,4 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
           python-version: "3.12"
-      - run: make image test-containers
+      - run: make image test SUITE=containers

@@ -161,7 +161,7 @@ class Kind:
             )
         running = run(["docker", "inspect", "--format", "{{.Config.Image}}", f"{kind.NAME}-control-plane"]).strip()
         if node_image not in ("", running):
-            raise Failed(f"the kept cluster runs {running}, not {node_image}: run `make e2e-down` first")
+            raise Failed(f"the kept cluster runs {running}, not {node_image}: run `make test SUITE=e2e-down` first")
 
     def _check_machine(self) -> None:
         if busy := kind.busy_ports():

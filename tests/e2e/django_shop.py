@@ -1,5 +1,6 @@
-"""The Django shop takes orders through an upgrade, a deployment and a restart of its members: `make e2e-shop`.
+"""The Django shop takes orders through an upgrade, a deployment and a restart of its members.
 
+`make test SUITE=e2e-shop` runs this.
 The Kubernetes tutorial's commands install it, or update it after the upgrade. A task of three minutes runs during the
 upgrade and the deployment. The workers' logs show how often each task ran.
 """

@@ -1,5 +1,6 @@
-"""A cluster moves to another namespace under a Celery load, as docs/operations/move.md describes: `make e2e-move`.
+"""A cluster moves to another namespace under a Celery load, as docs/operations/move.md describes.
 
+`make test SUITE=e2e-move` runs this.
 The worker and the sender run on this machine, and keep trying the old cluster until it has hibernated. With `--long`,
 the clusters have three members, and a node first dies with the pod of a scheduled backup.
 """

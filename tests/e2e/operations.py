@@ -1,4 +1,4 @@
-"""Backups, restores and GitOps in a cluster with a mesh, quotas and tenants: `make e2e-operations`.
+"""Backups, restores and GitOps in a cluster with a mesh, quotas and tenants: `make test SUITE=e2e-operations`.
 
 The operator runs on this machine with the chart's permissions, as in `tenants.py`. Jobs get a sidecar and a role from
 a webhook, and store encrypted backups on this machine.

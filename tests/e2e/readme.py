@@ -73,7 +73,7 @@ def read_tutorial() -> tuple[list[Step], list[Step], list[Step]]:
 
 
 def follow_tutorial(kubeconfig: str) -> None:
-    """Run the Kubernetes tutorial, except the shop, which `make e2e-shop` runs."""
+    """Run the Kubernetes tutorial, except the shop, which `make test SUITE=e2e-shop` runs."""
     first, console, _ = read_tutorial()
     follow_steps(first, kubeconfig)
     open_console([command for command, _ in console], kubeconfig)

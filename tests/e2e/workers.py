@@ -1,5 +1,6 @@
-"""Eight Celery workers run tasks of 60 s over `amqp://` through an upgrade and a node drain: `make e2e-workers`.
+"""Eight Celery workers run tasks of 60 s over `amqp://` through an upgrade and a node drain.
 
+`make test SUITE=e2e-workers` runs this.
 The members begin with the last release. The workers share one user, reach the members through the operator's Service,
 and always have a backlog. Their pods fetch Celery from this machine, and report each task's start and end to it.
 """

@@ -1,4 +1,4 @@
-"""The part of `make lint` that holds new functions to a McCabe complexity of 10.
+"""The part of `make check` that holds new functions to a McCabe complexity of 10.
 
 Only those of release 0.7.0 are exempt, in their file and class. So no exemption can be added.
 """

@@ -85,7 +85,7 @@ def test_every_cited_adr_exists() -> None:
     numbers = {p.name[:4] for p in (ROOT / "docs/adr").glob("*.md")}
     missing = [
         (str(path.relative_to(ROOT)), number)
-        for path in tracked("*.py", "*.md", "Makefile", "*.toml")
+        for path in tracked("*.py", "*.md", "Makefile", "*.mk", "*.toml")
         for number in re.findall(r"ADR-(\d{4})", path.read_text(encoding="utf-8"))
         if number not in numbers
     ]
@@ -145,6 +145,22 @@ def test_documents_have_no_broken_links() -> None:
             if "://" not in target and not (path.parent / target).exists():
                 broken.append((str(path.relative_to(ROOT)), target))
     assert broken == []
+
+
+@pytest.mark.slow
+def test_every_named_make_target_suite_and_benchmark_exists() -> None:
+    kinds = (  # the file, a definition in it, and a use
+        ("Makefile", r"^([a-z][\w -]*):", r"(?:`|^|run: )make ([a-z][\w-]*)(?=`|$| +[#A-Z])"),
+        ("tests/suites.mk", r"^([a-z][\w-]*):", r"SUITE=(?!name\b)([a-z][\w-]*)"),
+        ("tests/bench/benchmarks.mk", r"^BENCH\.([\w-]+)", r'make bench ONLY="?(?!name\b)([a-z][\w-]*)'),
+    )
+    texts = {path: path.read_text(encoding="utf-8") for path in tracked("*.md", "*.py", ".ci/*", ".github/*")}
+    missing = set()
+    for file, definition, use in kinds:
+        defined = " ".join(re.findall(definition, (ROOT / file).read_text(encoding="utf-8"), re.MULTILINE)).split()
+        for path, text in texts.items():
+            missing |= {(path.name, name) for name in re.findall(use, text, re.MULTILINE) if name not in defined}
+    assert missing == set()
 
 
 @pytest.mark.slow

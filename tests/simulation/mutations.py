@@ -26,9 +26,10 @@ TABLE_FILE = HERE.parent.parent / "docs/internals/mutations.md"
 RUNS_MAX = 400  # of the search for one mutation
 TABLE_HEAD = """# Safety rules, and what notices when one is switched off
 
-Written by `make mutations` (`tests/simulation/mutations.py`); do not edit. Each line is a rule of the replication, the
-functions that were changed to break it, and the run of the simulator that noticed it: `make sim SEED=… CONFIG=…` with
-the rule in place passes. `tests/simulation/test_mutations.py` replays these runs in `make unit`.
+Written by `make test SUITE=mutations` (`tests/simulation/mutations.py`); do not edit. Each line is a rule of the
+replication, the functions that were changed to break it, and the run of the simulator that noticed it:
+`make test SUITE=sim SEED=… CONFIG=…` with the rule in place passes. `tests/simulation/test_mutations.py` replays these
+runs in `make test SUITE=unit`.
 
 | rule | changed in | noticed by |
 | --- | --- | --- |"""

@@ -139,7 +139,7 @@ def results_of(work: Iterator[Work], jobs: int) -> Iterator[Result]:
 
 def report(result: Result, seconds: float | None) -> None:
     """Tell about a violation and how to see it again."""
-    command = f"make sim SEED={result.seed} CONFIG={result.name}"
+    command = f"make test SUITE=sim SEED={result.seed} CONFIG={result.name}"
     if seconds is not None:
         command += f" VIRTUAL_S={seconds:g}"
     print(f"VIOLATION {result.name}, seed {result.seed}: {result.violation}\n  again: {command}", flush=True)

@@ -28,7 +28,7 @@ for name in ("everything", "product-state", "membership"):
 def must_pass(name: str, seed: int, seconds: float | None = None) -> None:
     outcome = simulate(name, seed, seconds)
     if outcome.violation is not None:
-        again = f"make sim SEED={seed} CONFIG={name}" + (f" VIRTUAL_S={seconds:g}" if seconds else "")
+        again = f"make test SUITE=sim SEED={seed} CONFIG={name}" + (f" VIRTUAL_S={seconds:g}" if seconds else "")
         pytest.fail(f"{name}, seed {seed}: {outcome.violation}\nagain: {again}")
     assert outcome.totals["acknowledged"], "nothing was written: the run proves nothing"
     assert outcome.totals["elections"]

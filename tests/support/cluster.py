@@ -31,7 +31,7 @@ from tests.support.preloaded import PROGRAM, SMALL_FILES, Forked, Starter
 from tests.support.waiting import HANG_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
-SYBLINE = PROGRAM  # Not always in .venv: `make newest` has its own.
+SYBLINE = PROGRAM  # Not always in .venv: `make test SUITE=newest` has its own.
 ADMIN, ADMIN_PASSWORD = "sybline", "correct horse battery"
 START_S = HANG_S  # three at once, on a slow machine that runs other tests, too
 LEADER_S = HANG_S

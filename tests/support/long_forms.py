@@ -1,4 +1,4 @@
-"""Chooses the long forms: a share of them for a CI run, or those that `make test-long` has not passed yet."""
+"""Chooses the long forms: a share of them for a CI run, or those that `make test SUITE=long` has not passed yet."""
 
 from pathlib import Path
 

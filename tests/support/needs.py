@@ -14,7 +14,7 @@ MUST_RUN = "TESTS_MUST_RUN"  # not SYBLINE_…: the members that tests start wou
 
 def missing(what: str) -> NoReturn:
     """Skip the test that is running for what this machine does not have, or fail where nothing may be skipped."""
-    is_test = "PYTEST_CURRENT_TEST" in os.environ  # `make power` runs the same without pytest
+    is_test = "PYTEST_CURRENT_TEST" in os.environ  # `make test SUITE=power` runs the same without pytest
     if is_test and not os.environ.get(MUST_RUN):
         pytest.skip(what)  # the only place that may: CI forbids it by MUST_RUN
     raise AssertionError(what)

@@ -1,4 +1,4 @@
-"""Runs the manual's grpcurl examples in a shell, as part of `make examples`."""
+"""Runs the manual's grpcurl examples in a shell, as part of `make test SUITE=examples`."""
 
 import shutil
 from pathlib import Path

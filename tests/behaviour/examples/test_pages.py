@@ -1,4 +1,4 @@
-"""The pages for Go, Java and Node lead to the programs that `make examples` runs."""
+"""The pages for Go, Java and Node lead to the programs that `make test SUITE=examples` runs."""
 
 import re
 

@@ -1,6 +1,7 @@
 """The programs of docs/examples, built and started by the commands of their pages, against real members.
 
-`make examples` runs them, because their builds take long. Languages that the machine does not have are skipped.
+`make test SUITE=examples` runs them, because their builds take long. Languages that the machine does not have are
+skipped.
 """
 
 import asyncio

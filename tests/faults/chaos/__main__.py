@@ -1,20 +1,21 @@
-"""`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
+"""`make test SUITE=chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
     python -m tests.faults.chaos [--fleet | --features | --amqp | --conservation | --streams | --damages N
                                   | --operations]
         [--power-loss] [--rounds full|quick|leaders|N] [--seed S] [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
-times, and does nothing else. With power loss (`make power`) there are kills only, every second one of all members, and
-what was not synced is lost. The seed fixes the faults and their order, not the moments: processes are real. Exit status
-1: something forbidden was found, or the run did too little to count. With `--fleet`, the load is about 200 pods of
-three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
-once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
-has 18 rounds. With `--conservation`, clients use random options under the conservation checker, for nine rounds. A run
-without any flag ends with that one. A run with power loss ends with `catch_up.py`. With `--streams`, clients publish to
-streams and read them. With `--damages`, members with small files suffer outages, stalls, hung disks and that many
-damaged files, and the README's guarantees are checked. A run without any flag begins with 40 of them, and goes on with
-what `--operations` runs alone: alarms on one member, and rollbacks of all disks beside scheduled backups.
+times, and does nothing else. With power loss (`make test SUITE=power`) there are kills only, every second one of all
+members, and what was not synced is lost. The seed fixes the faults and their order, not the moments: processes are
+real. Exit status 1: something forbidden was found, or the run did too little to count. With `--fleet`, the load is
+about 200 pods of three users, each with its own connection and one message at a time. With `--features`, it uses all
+delivery features at once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak
+AMQP, and the full run has 18 rounds. With `--conservation`, clients use random options under the conservation checker,
+for nine rounds. A run without any flag ends with that one. A run with power loss ends with `catch_up.py`. With
+`--streams`, clients publish to streams and read them. With `--damages`, members with small files suffer outages,
+stalls, hung disks and that many damaged files, and the README's guarantees are checked. A run without any flag begins
+with 40 of them, and goes on with what `--operations` runs alone: alarms on one member, and rollbacks of all disks
+beside scheduled backups.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""The last part of `make power`: a member loses its power at each stage of installing an incremental snapshot."""
+"""The last part of the suite `power`: a member loses its power at each stage of installing an incremental snapshot."""
 
 import asyncio
 import random

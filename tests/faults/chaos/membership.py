@@ -1,4 +1,4 @@
-"""`make chaos-members`: members come and go by the operator's commands while others are killed, with the checker.
+"""The suite `chaos-members`: members come and go by the operator's commands while others are killed.
 
     python -m tests.faults.chaos.membership [--rounds N] [--seed S] [--directory DIR]
 

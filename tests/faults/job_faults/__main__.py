@@ -1,4 +1,4 @@
-"""`make chaos-jobs`: a Django application with Celery or dramatiq, on members that fail."""
+"""`make test SUITE=chaos-jobs`: a Django application with Celery or dramatiq, on members that fail."""
 
 import argparse
 import asyncio

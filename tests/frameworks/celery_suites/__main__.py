@@ -1,4 +1,4 @@
-"""Runs the integration suites of kombu and Celery against a member on loopback: `make test-celery`.
+"""Runs the integration suites of kombu and Celery against a member on loopback: `make test SUITE=celery`.
 
 The suites come from the source distributions of the locked versions, which are unpacked into build/.
 """

@@ -10,7 +10,7 @@ from tests.support.cluster import started_by_forks
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """With FORM=long, the tests of CI have more cases too, so `make test-long` runs them all."""
+    """With FORM=long, the tests of CI have more cases too, so `make test SUITE=long` runs them all."""
     if IS_LONG:
         item.add_marker("long_form")
 

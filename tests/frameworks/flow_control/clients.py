@@ -1,4 +1,7 @@
-"""Real workers on three members: the limits through the leader's death, and the tutorial. See `make test-flow`."""
+"""Real workers on three members: the limits through the leader's death, and the tutorial.
+
+See `make test SUITE=flow`.
+"""
 
 import asyncio
 import json

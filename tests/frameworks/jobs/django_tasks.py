@@ -1,4 +1,7 @@
-"""The section on Django's own tasks in docs/jobs.md, with a real worker. `make test-jobs` installs Django 6 for it."""
+"""The section on Django's own tasks in docs/jobs.md, with a real worker.
+
+`make test SUITE=jobs` installs Django 6 for it.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The column of taskiq in docs/jobs.md, with a real worker. `make test-jobs` installs taskiq and runs this."""
+"""The column of taskiq in docs/jobs.md, with a real worker. `make test SUITE=jobs` installs taskiq and runs this."""
 
 from pathlib import Path
 

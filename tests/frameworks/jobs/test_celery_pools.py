@@ -1,4 +1,4 @@
-"""The defaults of `setup` on each pool, and the tasks that cannot run. `make test-jobs` runs every variant."""
+"""The defaults of `setup` on each pool, and the tasks that cannot run. `make test SUITE=jobs` runs every variant."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Real workers that serve three queues, with limits in their code. `make test-jobs` runs every variant."""
+"""Real workers that serve three queues, with limits in their code. `make test SUITE=jobs` runs every variant."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Real workers with `setup`: each shape of a task against each outcome. `make test-jobs` runs the whole table."""
+"""Real workers with `setup`: each shape of a task against each outcome. `make test SUITE=jobs` runs the whole table."""
 
 import os
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The short form of `make test-workers`: real workers behind a balancer, through restarts and a deleted job."""
+"""The short form of `make test SUITE=workers`: real workers behind a balancer, through restarts and a deleted job."""
 
 from pathlib import Path
 

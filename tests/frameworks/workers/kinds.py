@@ -12,7 +12,7 @@ import sybline
 from tests.support.cluster import ROOT, Member
 
 PROGRAMS = "tests.frameworks.workers.programs"
-PACKAGES = ROOT / "build" / "workers"  # `make test-workers` installs dramatiq and nameko there.
+PACKAGES = ROOT / "build" / "workers"  # `make test SUITE=workers` installs dramatiq and nameko there.
 _INSTALLED = {"PYTHONPATH": f"{PACKAGES}:{ROOT}"}
 # The columns of the manual's table.
 RESUMING, CELERY_SETUP, SYBLINE_BROKER, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(6)

@@ -1,4 +1,4 @@
-"""Every kind of worker through every event: `make test-workers`.
+"""Every kind of worker through every event: `make test SUITE=workers`.
 
 `tests/frameworks/jobs/test_workers.py` is the short form.
 

@@ -1,4 +1,4 @@
-"""`sybline move` between two clusters. `make test-amqp ONLY=migration` runs it with RabbitMQ."""
+"""`sybline move` between two clusters. `make test SUITE=amqp ONLY=migration` runs it with RabbitMQ."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Backups of real members whose disks go back to an earlier copy. `make chaos` has longer runs."""
+"""Backups of real members whose disks go back to an earlier copy. `make test SUITE=chaos` has longer runs."""
 
 import os
 import secrets

@@ -1,4 +1,4 @@
-"""A short chaos run in every test run; `make chaos` is the long one."""
+"""A short chaos run in every test run; `make test SUITE=chaos` is the long one."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Power losses of real members on real files: nothing acknowledged is lost. `make power` is the long run."""
+"""Power losses of real members on real files: nothing acknowledged is lost. `make test SUITE=power` is the long run."""
 
 import asyncio
 import random

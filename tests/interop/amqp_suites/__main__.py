@@ -1,4 +1,4 @@
-"""Runs test suites of AMQP clients, and real programs, against Sybline or RabbitMQ on loopback: `make test-amqp`.
+"""Runs test suites of AMQP clients, and real programs, against Sybline or RabbitMQ on loopback: `make test SUITE=amqp`.
 
 The clients' suites are fetched into build/amqp-suites. There, outcomes/ has the last outcome of each test, and work/
 the logs of the last run.

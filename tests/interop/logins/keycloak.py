@@ -1,4 +1,4 @@
-"""The manual's recipe for Keycloak, with the real server and Chromium: `make test-logins`."""
+"""The manual's recipe for Keycloak, with the real server and Chromium: `make test SUITE=logins`."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""The same token must be allowed the same on Sybline and on RabbitMQ: `make test-logins`."""
+"""The same token must be allowed the same on Sybline and on RabbitMQ: `make test SUITE=logins`."""
 
 import os
 import random

@@ -1,4 +1,4 @@
-"""npm's oidc-provider, with RabbitMQ's Java client and with the console in Chromium: `make test-logins`."""
+"""npm's oidc-provider, with RabbitMQ's Java client and with the console in Chromium: `make test SUITE=logins`."""
 
 import asyncio
 import base64

@@ -1,7 +1,7 @@
 """Installs the wheel bare and with each extra alone, outside the checkout, and does that install's main job.
 
-`make test-installs` runs this module, which needs a package index. The installs for applications are tried with the
-locked packages and with the lowest allowed ones. They all use one member, which runs from the install `broker`.
+`make test SUITE=installs` runs this module, which needs a package index. The installs for applications are tried with
+the locked packages and with the lowest allowed ones. They all use one member, which runs from the install `broker`.
 """
 
 import json

@@ -1,5 +1,6 @@
-"""compose.yaml and the `docker run` commands of the docs, on a real Docker engine. `make test-containers` runs them.
+"""compose.yaml and the `docker run` commands of the docs, on a real Docker engine.
 
+`make test SUITE=containers` runs them.
 Only the image's tag, the containers' names and network, and the ports on the host differ from what users run.
 """
 

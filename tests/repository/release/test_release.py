@@ -1,4 +1,4 @@
-"""`make release` and `make release-sign` against a real registry on loopback. `make test-release` runs it."""
+"""`make release` and `make release-sign` against a real registry on loopback. `make test SUITE=release` runs it."""
 
 import json
 import re

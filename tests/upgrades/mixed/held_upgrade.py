@@ -1,4 +1,4 @@
-"""An upgrade with `member.max_state_version`, and its rollback: `make test-rollback`."""
+"""An upgrade with `member.max_state_version`, and its rollback: `make test SUITE=rollback`."""
 
 import asyncio
 import os

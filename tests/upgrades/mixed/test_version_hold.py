@@ -1,4 +1,4 @@
-"""`member.max_state_version` on a running member. `make test-rollback` goes back to the last release with it."""
+"""`member.max_state_version` on a running member. `make test SUITE=rollback` goes back to the last release with it."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Runs a release's own tests of public behaviour against this program: `make test-released`.
+"""Runs a release's own tests of public behaviour against this program: `make test SUITE=released`.
 
 The tests, their programs and the manual come from the release's commit, so no change can edit an expectation. Only the
 support modules that build a broker from private parts are today's. Further arguments go to pytest.

@@ -1,4 +1,4 @@
-"""Disables each version guard outside the state machine, and expects that a test fails: `make test-guards`.
+"""Disables each version guard outside the state machine, and expects that a test fails: `make test SUITE=guards`.
 
 Replayed logs cannot notice these guards, and a run of all tests for each would take hours. So one run records the tests
 in which a guard changes a comparison's result, and only those run again without it. Arguments select other test files.

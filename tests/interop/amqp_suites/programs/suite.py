@@ -1,6 +1,6 @@
 """Programs on real AMQP libraries and frameworks, each run through the death or the clean stop of the leader.
 
-`make test-amqp ONLY=programs K=celery` chooses some of them. They need Go, Node with npm, and Java with Maven.
+`make test SUITE=amqp ONLY=programs K=celery` chooses some of them. They need Go, Node with npm, and Java with Maven.
 """
 
 import time

@@ -1,4 +1,4 @@
-"""The targets of `make fuzz-amqp` pass on their seed corpus and on regression inputs."""
+"""The targets of `make test SUITE=fuzz-amqp` pass on their seed corpus and on regression inputs."""
 
 import pytest
 

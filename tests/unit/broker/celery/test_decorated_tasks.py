@@ -71,7 +71,7 @@ def atomic():
 
 
 def validated(function):
-    return pytest.importorskip("pydantic").validate_call(function)  # `make lowest` may lack it.
+    return pytest.importorskip("pydantic").validate_call(function)  # `make test SUITE=lowest` may lack it.
 
 
 PASSING = {

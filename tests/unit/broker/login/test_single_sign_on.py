@@ -1,4 +1,4 @@
-"""The console's part of the authorization code flow. `make test-logins` has a real provider and a browser."""
+"""The console's part of the authorization code flow. `make test SUITE=logins` has a real provider and a browser."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-"""What the management API shows. `make test-amqp ONLY=management` compares its routes with a real RabbitMQ's."""
+"""What the management API shows. `make test SUITE=amqp ONLY=management` compares its routes with a real RabbitMQ's."""
 
 import asyncio
 from dataclasses import replace

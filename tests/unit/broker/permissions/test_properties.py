@@ -1,4 +1,4 @@
-"""Property tests of permission decisions. `make test-permissions` runs more seeds."""
+"""Property tests of permission decisions. `make test SUITE=permissions` runs more seeds."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The matcher of permissions and policies. `make test-amqp ONLY=permissions` compares it with Erlang's."""
+"""The matcher of permissions and policies. `make test SUITE=amqp ONLY=permissions` compares it with Erlang's."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""The seed corpus of `make fuzz-grpc` passes and covers the intended code paths."""
+"""The seed corpus of `make test SUITE=fuzz-grpc` passes and covers the intended code paths."""
 
 import importlib
 

@@ -44,7 +44,7 @@ def test_state_machine_matches_the_documented_model(focus: str, monkeypatch: pyt
             unfinished += 1
         except Exception as error:  # It is raised again, with the context to reproduce it.
             print(*sequence.comparison.history, sep="\n")
-            error.add_note(f"repeat it with: make test-flow K=documented_model SEED={seed} N=1")
+            error.add_note(f"repeat it with: make test SUITE=flow K=documented_model SEED={seed} N=1")
             raise
         deliveries += sum(each.counters.delivered for each in sequence.replicas.machine.queue_stats())
     print(f"{SEQUENCES:,} sequences from seed {FIRST_SEED} agree on {deliveries:,} deliveries; {unfinished} end early")
