@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import (
     Ack,
     AddBinding,

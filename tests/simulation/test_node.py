@@ -66,7 +66,7 @@ def test_checkpoint_is_taken_once_the_total_time_spent_applying_entries_reaches_
     stage.lead(1, 2, 3)
     node = stage.nodes[1]
     write_control_files(stage)
-    node.checkpointing.distance = replace(node.checkpointing.distance, work_s=0.2)
+    node.checkpointing.thresholds = replace(node.checkpointing.thresholds, work_s=0.2)
     apply = node.state.apply
 
     def slow(index: int, term: int, payload: bytes) -> None:

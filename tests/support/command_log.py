@@ -10,7 +10,7 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import settings_requiring_restart
-from sybline_operator.manifests.made_of import summarise_template
+from sybline_operator.manifests.template_summary import summarise_template
 from sybline_operator.planning.observation import (
     ObservedClaim,
     ObservedCluster,
@@ -65,7 +65,7 @@ def running(*pods: Wanted, template: Wanted | None = None) -> ObservedCluster:
     made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
     return ObservedCluster(
         desired.NAMES,
-        ObservedStatefulSet(3, {}, in_force.hash, "1Gi", made_of=in_force.made_of.annotation()),
+        ObservedStatefulSet(3, {}, in_force.hash, "1Gi", template_summary=in_force.template_summary.annotation()),
         tuple(
             ObservedPod(
                 desired.NAMES.pod(o),
@@ -77,7 +77,7 @@ def running(*pods: Wanted, template: Wanted | None = None) -> ObservedCluster:
                 False,
                 True,
                 each.hash,
-                made_of=each.made_of.annotation(),
+                template_summary=each.template_summary.annotation(),
             )
             for o, each in enumerate(made)
         ),

@@ -41,7 +41,7 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
 from sybline_operator.manifests.common import Owner, Wanted, belongs_to_cluster
-from sybline_operator.manifests.made_of import read_template_summary, summarise_template
+from sybline_operator.manifests.template_summary import read_template_summary, summarise_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
 from sybline_operator.planning.decision import Goal, Plan
@@ -355,7 +355,7 @@ class _Reconcile:
         goal = Goal(
             replicas=spec.replicas,
             template_hash=self._wish.hash,
-            made_of=self._wish.made_of.annotation(),
+            template_summary=self._wish.template_summary.annotation(),
             may_restart=pending is None or pending.may_restart,
             may_repair=pending is None or pending.may_repair,
             affects_scheduling=pending is None or pending.affects_scheduling,
@@ -481,7 +481,7 @@ class _Reconcile:
 
     def _config_map(self, seen: ObservedCluster) -> Json:
         """Return the configuration ConfigMap. Restart-only settings keep their old values until the rollout begins."""
-        applied = None if seen.workload is None else read_template_summary(seen.workload.made_of)
+        applied = None if seen.workload is None else read_template_summary(seen.workload.template_summary)
         starting_with = None if applied is None else applied.settings
         file = configuration.settings_file(self._wanted, starting_with=starting_with, present=seen.settings_file)
         return configuration.config_map(self._wanted, file, starting_with=starting_with)

@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.exchange_kinds import FIRST_KINDS
+from sybline.conventions.exchange_kinds import FIRST_KINDS
 from sybline.queue_options import GROUP_EXCEPTION_OPTIONS
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.api.admin.accounts import parse_role_permissions
-from sybline.user_grants import expand_grants
+from sybline.conventions.user_grants import expand_grants
 from sybline.v1 import accounts_pb2 as pb
 
 

@@ -11,7 +11,7 @@ from sybline.config.redis_options import store_options
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.configuration import settings_file, settings_requiring_restart
-from sybline_operator.manifests.made_of import summarise_template
+from sybline_operator.manifests.template_summary import summarise_template
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.restarts import describe_changes
 from sybline_operator.planning.steps import WriteTemplate

@@ -12,6 +12,7 @@ MOVED = {
     "sybline.job_support": "sybline.jobs.support",
     "sybline.schedule_headers": "sybline.jobs.schedule_headers",
     "sybline.unknown_jobs": "sybline.jobs.unknown_jobs",
+    **{f"sybline.{x}": f"sybline.conventions.{x}" for x in ("exchange_kinds", "identities", "user_grants")},
     # Only 0.8.0 has these. Without a stand-in for the last two, no test of their file could run.
     **{
         f"sybline.celery.{x}": f"sybline.celery.transport.{x}"

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sybline.clock import Clock
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.vhosts.names import QueueKey
 

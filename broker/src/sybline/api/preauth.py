@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.statuses import abort_call
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 from sybline.service.call import TOKEN_KEY
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import invalid, too_large

@@ -9,7 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from sybline.auth.claims import LoginRejectedError, check_identity_name
 from sybline.auth.https import quote_for_log
-from sybline.identities import CERTIFICATES
+from sybline.conventions.identities import CERTIFICATES
 from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
 from sybline.tls.files import Pem
 from sybline.tls.signing import read_subject_alt_names

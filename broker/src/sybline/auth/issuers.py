@@ -24,7 +24,7 @@ from sybline.auth.https import quote_for_log
 from sybline.auth.signing_keys import ALGORITHMS, KeyCache, SigningKey
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
-from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
+from sybline.conventions.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
 from sybline.state_machine.commands import ClientIdentity
 from sybline.util.turn_budget import UNDER_WAY
 

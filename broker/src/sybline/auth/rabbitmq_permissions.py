@@ -20,7 +20,7 @@ from msgspec import structs
 from sybline import limits
 from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, regex_to_name_set
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.accounts.expressions import matches
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role

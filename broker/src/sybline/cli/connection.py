@@ -26,7 +26,7 @@ from sybline.client import environment as variables
 from sybline.client.access import CONNECT_S, Access, Certificates, load_certificates
 from sybline.client.environment import PASSWORD_VARIABLE
 from sybline.client.url import Url
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 from sybline.util.text import trim
 
 if TYPE_CHECKING:  # installed only with sybline[broker]

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from sybline import limits
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 from sybline.util.text import trim
 
 CONNECT_S: Final = 5.0  # The default connect timeout.

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 from sybline.client.connection import Connection
 from sybline.client.errors import as_members_too_old_error
 from sybline.client.listing import list_all
-from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
+from sybline.conventions.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
 from sybline.v1 import queues_pb2
 

@@ -13,7 +13,7 @@ from sybline.client.errors import AuthenticationError, TokenExpiredError, is_ret
 from sybline.client.members import Member, Members
 from sybline.client.status import log
 from sybline.clock import SystemClock
-from sybline.identities import CERTIFICATE_LOGIN_KEY
+from sybline.conventions.identities import CERTIFICATE_LOGIN_KEY
 from sybline.v1 import mq_pb2
 
 Metadata = tuple[tuple[str, str], ...]

@@ -34,7 +34,7 @@ from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import effective_timeout_s
-from sybline.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
+from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from sybline.clock import Clock
 from sybline.config.settings import OidcSection, ServiceAccountsSection, Settings
 from sybline.config.values import split_claim_values, split_role_mappings
-from sybline.identities import KUBERNETES
+from sybline.conventions.identities import KUBERNETES
 from sybline.tls.files import TlsFileError, read_file
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from sybline.config.keys import KEYS, format_setting_value, value_of
 from sybline.config.problems import Problem, quote_value
 from sybline.config.settings import Settings
 from sybline.config.values import split_redis_address
-from sybline.identities import CERTIFICATES, KUBERNETES
+from sybline.conventions.identities import CERTIFICATES, KUBERNETES
 
 Names = Callable[[str], str]  # Maps a key to the name under which it was set.
 

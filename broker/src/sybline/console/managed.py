@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from sybline import limits
-from sybline.claims import BindingKey, ClaimKind, build_claim
 from sybline.client.listing import list_all
-from sybline.role_names import per_user_role_name
+from sybline.conventions.claims import BindingKey, ClaimKind, build_claim
+from sybline.conventions.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 
 Call = Callable[[str, Any, bool], Awaitable[Any]]  # The last argument selects the default virtual host.

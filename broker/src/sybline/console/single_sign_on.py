@@ -17,7 +17,7 @@ from urllib.parse import quote_plus, urlencode
 
 from sybline.auth.https import HttpsClient, ProviderError, describe_error
 from sybline.clock import Clock
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 
 _GRANTING: Final = re.compile(r"tag:.|(configure|write|read):.+/")
 _DISCOVERY_S: Final = 300.0

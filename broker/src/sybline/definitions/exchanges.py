@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from sybline.claims import BindingKey
+from sybline.conventions.claims import BindingKey
+from sybline.conventions.exchange_kinds import kind_to_proto
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
@@ -16,7 +17,6 @@ from sybline.definitions.model import (
     Definitions,
     InvalidDefinitions,
 )
-from sybline.exchange_kinds import kind_to_proto
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
 from sybline.v1 import exchanges_pb2 as pb
 

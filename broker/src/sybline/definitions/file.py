@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
+from sybline.conventions.exchange_kinds import HASH_PROPERTIES, KINDS
 from sybline.definitions.model import (
     EXPRESSIONS,
     GROUPS,
@@ -29,7 +30,6 @@ from sybline.definitions.model import (
 from sybline.definitions.spellings import EXPORTED, NO_LIMIT, SETTINGS_PREFIX, merge_limits
 from sybline.documents.document import Document, DocumentError, KeyPath, quote_key, redact_value_in_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
-from sybline.exchange_kinds import HASH_PROPERTIES, KINDS
 from sybline.queue_options import (
     BY_NAME,
     FEATURE_FIELDS,

@@ -30,11 +30,11 @@ from typing import Any, Final, Protocol
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.claims import ClaimKind, split_claim
+from sybline.conventions.claims import ClaimKind, split_claim
+from sybline.conventions.exchange_kinds import kind_from_proto
+from sybline.conventions.role_names import per_user_role_name
 from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, rename_limits_for_export
-from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
-from sybline.role_names import per_user_role_name
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 

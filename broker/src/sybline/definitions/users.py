@@ -46,7 +46,8 @@ def plan_user(name: str, has: Definition | None, user: Definition) -> Iterator[C
         if has_none and not user.get("identities"):
             raise InvalidDefinitions(f"user {name} is new and needs a password_file or a password_hash")
         new = pb.CreateUserRequest(username=name, password=password, password_hash=password_hash, roles=roles)
-        new.without_password, note = has_none, " without a password," * has_none
+        new.without_password = has_none
+        note = " without a password," if has_none else ""
         yield Change(
             f"create user {name}{note} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new
         )

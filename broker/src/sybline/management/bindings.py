@@ -10,7 +10,7 @@ import msgspec
 from starlette.responses import Response
 
 from sybline.amqp_codec import methods
-from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.management.bodies import Table, read_body, read_table
 from sybline.management.context import Json, ManagementRequest, RequestActor, collect_from_vhosts
 from sybline.management.errors import not_found

@@ -11,7 +11,7 @@ from typing import Final
 
 from starlette.responses import Response
 
-from sybline.exchange_kinds import PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management import bindings, exchanges, permissions, policies, queues, users, vhosts
 from sybline.management.bodies import DeclarationBody
 from sybline.management.context import Json, ManagementRequest, Scoped, collect_from_vhosts

@@ -7,7 +7,7 @@ from typing import Final
 from starlette.responses import Response
 
 from sybline.amqp_codec import methods
-from sybline.exchange_kinds import BY_QUEUE_NAME, DELAYED_TYPE, PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, DELAYED_TYPE, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management.bodies import DeclarationBody, read_body, read_flag
 from sybline.management.context import Json, ManagementRequest, RequestActor, collect_from_vhosts
 from sybline.management.errors import not_found

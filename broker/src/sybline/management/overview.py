@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 from starlette.responses import Response
 
-from sybline.exchange_kinds import AMQP_TYPES, DELAYED_TYPE
+from sybline.conventions.exchange_kinds import AMQP_TYPES, DELAYED_TYPE
 from sybline.management.clients import find_connections
 from sybline.management.context import Json, ManagementRequest, Scoped, collect_from_vhosts
 from sybline.management.errors import ManagementError

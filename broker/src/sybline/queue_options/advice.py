@@ -5,7 +5,7 @@ from dataclasses import replace
 from itertools import product
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.queue_options.options import DEFAULTS, QueueOptions
 from sybline.queue_options.rates import RATE_PREFIXES, Rate
 from sybline.util.durations import write_duration

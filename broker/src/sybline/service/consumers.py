@@ -15,6 +15,7 @@ from urllib.parse import unquote
 
 from msgspec import structs
 
+from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.consumer_reports import (
     REPORT_INTERVAL_S,
@@ -29,7 +30,6 @@ from sybline.delivery.consumer_reports import (
 )
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
-from sybline.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.call import Call
 from sybline.service.context import ApiContext

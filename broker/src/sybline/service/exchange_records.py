@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from sybline.exchange_kinds import AMQP_TYPES, DELAYED_KIND, DELAYED_TYPE, ExchangeKind
+from sybline.conventions.exchange_kinds import AMQP_TYPES, DELAYED_KIND, DELAYED_TYPE, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, DeclareExchange
 from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hash_source_argument

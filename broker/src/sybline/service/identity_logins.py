@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sybline import limits
 from sybline.auth.claims import ClaimedPermissions, KeysUnavailableError, LoginRejectedError
 from sybline.auth.tokens import hash_token, new_consumer_id
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error

@@ -15,8 +15,8 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sybline import limits
 from sybline.amqp_codec.fields import decode_table, encode_table
-from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
-from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.conventions.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
 from sybline.service.errors import BYTES_MAX, CallError, TrustedText, call_error
 from sybline.state_machine.commands import ClientIdentity
 from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX

@@ -293,5 +293,5 @@ def repair_stateful_set(api: KubernetesApi, wanted: Wanted, seen: ObservedCluste
     body = _build_stateful_set(
         wanted, seen, replicas=found.replicas, template=template if is_current else None, changes=0
     )
-    if found.left != body["metadata"]["annotations"][LEFT_ANNOTATION]:
+    if found.last_write != body["metadata"]["annotations"][LEFT_ANNOTATION]:
         _replace_stateful_set(api, body, seen)

@@ -28,8 +28,8 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import condition_age_s, is_greater, seconds_between
 from sybline_operator.manifests.common import belongs_to_cluster, is_being_deleted
 from sybline_operator.manifests.configuration import CONFIG_KEY
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
 from sybline_operator.manifests.network import read_endpoints, selects_members
+from sybline_operator.manifests.template_summary import TEMPLATE_SUMMARY_ANNOTATION
 from sybline_operator.manifests.workload import is_claim_metadata_current, template_hash
 from sybline_operator.names import (
     CLIENT_PORT,
@@ -137,14 +137,16 @@ def _query_members(seen: ObservedCluster, admin: BrokerAdmin) -> ObservedCluster
     pods, membership = seen.pods, admin.membership()
     away = {each.name for each in membership.members if not each.connected} if membership is not None else set()
     statuses = _fetch_member_statuses(admin, pods, away)
-    shut = frozenset(pod.name for pod in pods if _client_address(pod) in admin.refused_at)
+    rejecting_login = frozenset(pod.name for pod in pods if _client_address(pod) in admin.refused_at)
     seen = replace(seen, membership=membership, statuses=statuses)
     if membership is None:
-        return replace(seen, shut=shut)
+        return replace(seen, rejecting_login=rejecting_login)
     # Kubernetes counts a pod as ready for a while after its node lost power. Asking it again would only cost time.
-    silent = {pod.name for pod in pods if pod.ready and pod.name in away - statuses.keys() - shut}
+    silent = {pod.name for pod in pods if pod.ready and pod.name in away - statuses.keys() - rejecting_login}
     identities = _fetch_disk_identities(admin, seen.names, membership, [pod for pod in pods if pod.name not in silent])
-    return replace(seen, shut=shut, identities=identities, verdicts=_fetch_stop_verdicts(admin, membership))
+    return replace(
+        seen, rejecting_login=rejecting_login, identities=identities, verdicts=_fetch_stop_verdicts(admin, membership)
+    )
 
 
 def _parse_stateful_set(found: Json | None, owner_uid: str) -> ObservedStatefulSet | None:
@@ -163,9 +165,9 @@ def _parse_stateful_set(found: Json | None, owner_uid: str) -> ObservedStatefulS
         claim_metadata={key: value for key, value in claim_template["metadata"].items() if value},
         uid=found["metadata"]["uid"],
         generation=found["metadata"]["generation"],
-        left=found["metadata"].get("annotations", {}).get(LEFT_ANNOTATION, ""),
+        last_write=found["metadata"].get("annotations", {}).get(LEFT_ANNOTATION, ""),
         deleting=is_being_deleted(found, {KIND: owner_uid}),
-        made_of=template["metadata"].get("annotations", {}).get(MADE_OF_ANNOTATION, ""),
+        template_summary=template["metadata"].get("annotations", {}).get(TEMPLATE_SUMMARY_ANNOTATION, ""),
         is_generation_observed=found.get("status", {}).get("observedGeneration") == found["metadata"]["generation"],
     )
 
@@ -268,7 +270,7 @@ def parse_pod(pod: Json, ordinal: int, now: str) -> ObservedPod:
         oom_killed_at=oom_killed_at(container, now),
         is_lost=is_lost,
         is_gated=is_gated,
-        made_of=pod["metadata"].get("annotations", {}).get(MADE_OF_ANNOTATION, ""),
+        template_summary=pod["metadata"].get("annotations", {}).get(TEMPLATE_SUMMARY_ANNOTATION, ""),
         unready_s=unready_s,
         stuck_s=min(unready_s, _seconds_since_container_change(status, now)),
         running_s=seconds_between(container.get("state", {}).get("running", {}).get("startedAt") or now, now),

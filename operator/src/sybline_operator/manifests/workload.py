@@ -30,9 +30,9 @@ from sybline_operator.manifests.configuration import (
     drain_s,
     settings_requiring_restart,
 )
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, summarise_template
 from sybline_operator.manifests.resources import member_resources
 from sybline_operator.manifests.rest import rest_port
+from sybline_operator.manifests.template_summary import TEMPLATE_SUMMARY_ANNOTATION, summarise_template
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import (
     AMQP_PORT_NAME,
@@ -181,7 +181,7 @@ def pod_template(wanted: Wanted) -> Json:
         body["metadata"]["annotations"][DEFINITIONS_ANNOTATION] = wanted.definitions
     body["metadata"]["annotations"] |= {
         TEMPLATE_ANNOTATION: digest([body, settings]),
-        MADE_OF_ANNOTATION: summarise_template(wanted, settings).annotation(),
+        TEMPLATE_SUMMARY_ANNOTATION: summarise_template(wanted, settings).annotation(),
     }
     # The changes below are not part of the hash, so clusters of an earlier operator get them with their next restart.
     # While the StatefulSet is replaced, its pods have no owner, and Argo CD would prune them by this label.

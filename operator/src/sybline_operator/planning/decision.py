@@ -21,7 +21,7 @@ class Goal:
     may_repair: bool = True  # Pods that cannot run may be replaced regardless.
     affects_scheduling: bool = True  # the new template may change which nodes can run the pods
     restart_why: str = "its template changed"
-    made_of: str = ""  # annotation of the template
+    template_summary: str = ""  # annotation of the template
     storage_size: str = "10Gi"  # of each disk
     storage_class: str | None = None  # None means the default class, to which no existing disk is moved.
     may_move_disks: bool = True  # No restart is pending, and disks of another class may be replaced now.

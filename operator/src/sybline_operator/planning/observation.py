@@ -29,7 +29,7 @@ class ObservedPod:
     running: bool  # Its container has started and not exited.
     template: str  # Hash of its pod template; empty if the template is not ours.
     trouble: str = ""  # The reason that Kubernetes gives if its container is not running.
-    made_of: str = ""  # The made-of annotation of its template.
+    template_summary: str = ""  # The annotation that says from which spec its template was made.
     memory_limit: str = ""  # Of its container; empty if it has none.
     oom_killed_at: str = ""  # When its container was OOMKilled, if that was recently.
     is_lost: bool = False  # Its node is unreachable, so it may still be running.
@@ -50,9 +50,9 @@ class ObservedStatefulSet:
     storage_size: str  # The size in the claim template.
     uid: str = ""
     generation: int = 0  # Incremented by each change of its spec.
-    left: str = ""  # The annotation that records the operator's last write.
+    last_write: str = ""  # The annotation that records the operator's last write, to detect changes by others.
     deleting: bool = False  # Also true if its owner is gone and it awaits garbage collection.
-    made_of: str = ""  # The made-of annotation of the template.
+    template_summary: str = ""  # The annotation that says from which spec the template was made.
     is_generation_observed: bool = True  # Its controller has observed this generation.
     storage_class: str | None = None  # The class in the claim template; None means the default class.
     is_class_named: bool = False  # The spec named that class, rather than a mutating webhook.
@@ -282,7 +282,7 @@ class ObservedCluster:
     identities: Mapping[str, ObservedIdentity] = field(default_factory=dict)  # By pod; omits connected members.
     verdicts: Mapping[int, StopVerdict] = field(default_factory=dict)  # by member id
     statuses: Mapping[str, ObservedMemberStatus] = field(default_factory=dict)  # by pod
-    shut: frozenset[str] = frozenset()  # Pods whose members reject the operator's credentials.
+    rejecting_login: frozenset[str] = frozenset()  # Pods whose members reject the operator's credentials.
     claims: Mapping[str, ObservedClaim] = field(default_factory=dict)  # by name
     recorded: Mapping[int, RecordedMember] = field(default_factory=dict)  # by member id
     revision: Json | None = None  # pod template of a StatefulSet that is gone and left its pods

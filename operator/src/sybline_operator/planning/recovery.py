@@ -130,7 +130,7 @@ def _why_quorum_may_return(
             f"but {serving} serves, so there is a leader, but the operator could not log in: wait, or check the Secret "
             f"{seen.names.admin_secret}"
         )
-    if seen.shut:  # one of these members may have more entries than those that respond
+    if seen.rejecting_login:  # one of these members may have more entries than those that respond
         return _describe_rejected_login(seen)
     here = voters - len(absent)
     if here >= majority(voters):
@@ -163,8 +163,9 @@ def _terminating_survivor_pvc_warning(survivor: str, seen: ObservedCluster) -> s
 
 
 def _describe_rejected_login(seen: ObservedCluster) -> str:
+    pods = ", ".join(sorted(seen.rejecting_login))
     return (
-        f"{', '.join(sorted(seen.shut))} reject the username and password in the Secret {seen.names.admin_secret}: "
+        f"{pods} reject the username and password in the Secret {seen.names.admin_secret}: "
         "members read a changed password within two minutes, and a changed username when their pod is replaced"
     )
 
@@ -217,7 +218,7 @@ def _explain_no_survivor(seen: ObservedCluster) -> str:
             "all pods have new, empty disks: the messages of this cluster are lost, unless its old volumes still exist;"
             " to begin again without them, empty status.clusterUid (docs/operations/quorum-loss.md)"
         )
-    if seen.shut:
+    if seen.rejecting_login:
         return _describe_rejected_login(seen)
     return "no member that has a disk of this cluster responds"
 

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import digest
-from sybline_operator.manifests.made_of import TemplateSummary, read_template_summary
+from sybline_operator.manifests.template_summary import TemplateSummary, read_template_summary
 from sybline_operator.planning.observation import ObservedCluster, ObservedPod, ObservedStatefulSet
 from sybline_operator.planning.storage_class import is_move_requested, list_misplaced_claims
 from sybline_operator.resource.restarts import Restarts, Window
@@ -36,7 +36,7 @@ class DesiredTemplate:
     """The desired pod template, as its hash and summary."""
 
     hash: str
-    made_of: TemplateSummary
+    template_summary: TemplateSummary
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,14 +88,14 @@ def assess_restart(
     if is_written and not outdated:
         return None
     before = _previous_template_summary(wish, workload, outdated)
-    cause = RestartCause.SPEC if before is None or before.spec != wish.made_of.spec else RestartCause.OPERATOR
+    cause = RestartCause.SPEC if before is None or before.spec != wish.template_summary.spec else RestartCause.OPERATOR
     is_approved = approved_with == wish.hash
     is_open = is_in_window(rules.windows, now)
     is_reverted = bool(seen.retained_pods) and not outdated  # writing the template restarts no member
     by_itself = rules.policy == "Automatic" and not rules.windows
     return PendingRestart(
         cause=cause,
-        changes=describe_changes(before, wish.made_of),
+        changes=describe_changes(before, wish.template_summary),
         pods=tuple(pod.name for pod in outdated),
         approve_with=wish.hash,
         is_approved=is_approved,
@@ -103,7 +103,7 @@ def assess_restart(
         may_restart=is_approved or is_open or is_reverted or (by_itself and (is_written or cause is RestartCause.SPEC)),
         # A cluster that is not bootstrapped yet serves no client, so a corrected default image may replace its pods.
         may_repair=is_approved or is_open or is_written or cause is RestartCause.SPEC or not seen.bootstrapped_uid,
-        affects_scheduling=_affects_scheduling(before, wish.made_of),
+        affects_scheduling=_affects_scheduling(before, wish.template_summary),
         next_window=None if is_open else next_window_start(rules.windows, now),
     )
 
@@ -149,16 +149,16 @@ def _previous_template_summary(
     the user's change, so an operator upgrade would look like the only cause, and could pause the rollout. Pods that
     have the StatefulSet's template are skipped: their summary may be stale after a spec change that needed no restart.
     """
-    applied = read_template_summary(workload.made_of)
+    applied = read_template_summary(workload.template_summary)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]
     for pod in sorted(behind, key=lambda pod: -pod.running_s):
-        made = read_template_summary(pod.made_of)
-        if made is None or made.spec == wish.made_of.spec:
+        made = read_template_summary(pod.template_summary)
+        if made is None or made.spec == wish.template_summary.spec:
             continue
         if applied is None or replace(made, spec=applied.spec) != applied:
             return made
     is_written = workload.template_hash == wish.hash
-    return read_template_summary(outdated[0].made_of) if is_written else applied
+    return read_template_summary(outdated[0].template_summary) if is_written else applied
 
 
 def describe_changes(before: TemplateSummary | None, after: TemplateSummary) -> tuple[str, ...]:

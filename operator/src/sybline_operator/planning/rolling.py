@@ -90,7 +90,7 @@ def update_template_summary(goal: Goal, seen: ObservedCluster, membership: Obser
     """Plan to update the pod template's `TemplateSummary` annotation after a spec change that needs no restart."""
     workload = seen.workload
     assert workload is not None
-    if workload.template_hash != goal.template_hash or workload.made_of == goal.made_of:
+    if workload.template_hash != goal.template_hash or workload.template_summary == goal.template_summary:
         return None
     return Plan(WriteTemplate())
 

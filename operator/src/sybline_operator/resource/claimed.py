@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, Literal
 
-from sybline.exchange_kinds import HASH_PROPERTIES
+from sybline.conventions.exchange_kinds import HASH_PROPERTIES
 from sybline_operator.json_object import Json
 from sybline_operator.resource.part import Int64, Name, SchemaModel
 from sybline_operator.resource.schema import Rule, Schema, field

@@ -12,7 +12,7 @@ from pydantic import ValidationError
 from pydantic.alias_generators import to_camel
 
 from sybline.config import ConfigError, validate_settings_tree
-from sybline.identities import RESERVED_PARAMETERS
+from sybline.conventions.identities import RESERVED_PARAMETERS
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_greater
 from sybline_operator.names import Names

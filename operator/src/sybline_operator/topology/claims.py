@@ -9,8 +9,8 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 from pydantic.alias_generators import to_camel
 
-from sybline.claims import BindingKey, ClaimKind, split_claim
-from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.conventions.claims import BindingKey, ClaimKind, split_claim
+from sybline.conventions.exchange_kinds import kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of

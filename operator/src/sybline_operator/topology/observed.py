@@ -8,7 +8,7 @@ from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
-from sybline.claims import BindingKey
+from sybline.conventions.claims import BindingKey
 from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, Change, Definitions, definitions_from_responses
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from sybline.claims import ClaimKind, build_claim
+from sybline.conventions.claims import ClaimKind, build_claim
+from sybline.conventions.role_names import per_user_role_name
 from sybline.queue_options import count_messages
-from sybline.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from sybline import limits
 from sybline.console.troubles import describe_delivery_throttle
+from sybline.conventions.role_names import ROLE_PREFIX
 from sybline.definitions.batches import adds_dead_letter_queue
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
@@ -17,7 +18,6 @@ from sybline.definitions.model import (
 from sybline.definitions.queues import argument_warnings, plan_queues
 from sybline.queue_options import Duration, QueueOptions, check_combination, count_messages
 from sybline.queue_options.advice import find_warnings
-from sybline.role_names import ROLE_PREFIX
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json

@@ -14,7 +14,7 @@ from typing import Final
 
 import structlog
 
-from sybline.claims import ClaimKind
+from sybline.conventions.claims import ClaimKind
 from sybline.definitions.model import SIDES
 from sybline.v1 import accounts_pb2
 from sybline_operator import limits

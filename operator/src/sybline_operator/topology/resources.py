@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.claims import BindingKey, ClaimKind, build_claim
+from sybline.conventions.claims import BindingKey, ClaimKind, build_claim
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.names import GROUP, VERSION

@@ -8,7 +8,7 @@ SyblineUser is applied, so the operator finds the user again after a crash.
 import json
 from typing import Final
 
-from sybline.role_names import per_user_role_name
+from sybline.conventions.role_names import per_user_role_name
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import HELD_IN, Topology, read_owner_data

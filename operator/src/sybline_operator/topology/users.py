@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
-from sybline.identities import KUBERNETES, service_account_subject
-from sybline.role_names import per_user_role_name
-from sybline.user_grants import ACTIONS, CELERY, CELERY_DIRECT, CELERY_EXTRAS, DRAMATIQ, expand_grants
+from sybline.conventions.identities import KUBERNETES, service_account_subject
+from sybline.conventions.role_names import per_user_role_name
+from sybline.conventions.user_grants import ACTIONS, CELERY, CELERY_DIRECT, CELERY_EXTRAS, DRAMATIQ, expand_grants
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi

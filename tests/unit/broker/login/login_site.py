@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 
 from sybline.auth.signing_keys import RETRY_S
-from sybline.identities import KUBERNETES
+from sybline.conventions.identities import KUBERNETES
 from sybline.state_machine.commands import ClientIdentity, SetIdentities
 from sybline.state_machine.replies import Done
 from tests.support.amqp import Amqp, serving_amqp

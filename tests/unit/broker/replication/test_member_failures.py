@@ -102,8 +102,8 @@ async def compact_beyond(group: Group, root: Root, last: int) -> None:
 
 async def test_follower_behind_the_compacted_log_catches_up_by_snapshot(tmp_path: Path) -> None:
     durations = Durations()
-    distance = CheckpointThresholds(entries=50)
-    async with running(Group(tmp_path, checkpoint=distance, observer=durations)) as group:
+    thresholds = CheckpointThresholds(entries=50)
+    async with running(Group(tmp_path, checkpoint=thresholds, observer=durations)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
         away = number_of((await group.followers())[0])
@@ -152,8 +152,8 @@ async def test_member_frees_its_state_before_it_loads_that_of_a_snapshot(
 async def test_caller_waiting_during_a_snapshot_install_gets_its_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    distance = CheckpointThresholds(entries=50)
-    async with running(Group(tmp_path, checkpoint=distance)) as group:
+    thresholds = CheckpointThresholds(entries=50)
+    async with running(Group(tmp_path, checkpoint=thresholds)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
         await group.equal_states()

@@ -14,7 +14,7 @@ from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
 from sybline_operator.manifests import configuration, network, workload
 from sybline_operator.manifests.configuration import broker_settings
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary
+from sybline_operator.manifests.template_summary import TEMPLATE_SUMMARY_ANNOTATION, read_template_summary
 from sybline_operator.names import HTTP_PORT
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.support.ports import free_port
@@ -175,7 +175,7 @@ def test_pod_template_hash_is_stable_across_operator_versions(
     If the digest of the user's spec changes, they even restart without an approval, as if the user had changed it.
     """
     pod = workload.pod_template(wanted(**spec))
-    found = read_template_summary(pod["metadata"]["annotations"][MADE_OF_ANNOTATION])
+    found = read_template_summary(pod["metadata"]["annotations"][TEMPLATE_SUMMARY_ANNOTATION])
     assert found is not None
     assert (workload.template_hash(pod), found.spec) == (template, written)
 

@@ -207,7 +207,7 @@ def test_pod_on_an_unreachable_node_does_not_bypass_restart_approval(in_force: s
 def test_template_metadata_is_updated_without_a_restart() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
-    plan = make_plan(Goal(3, "a", made_of="of another spec"), world.observe())
+    plan = make_plan(Goal(3, "a", template_summary="of another spec"), world.observe())
     assert plan.step == WriteTemplate()
 
 

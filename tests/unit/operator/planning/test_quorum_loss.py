@@ -318,7 +318,7 @@ def test_members_with_a_different_cluster_uid_are_not_modified() -> None:
 
 def test_recovery_is_not_suggested_while_a_member_rejects_the_operators_credentials() -> None:
     seen = lost(1, 2).observe()
-    loss = recovery.assess_quorum_loss(replace(seen, shut=frozenset({"orders-1"})))
+    loss = recovery.assess_quorum_loss(replace(seen, rejecting_login=frozenset({"orders-1"})))
     assert loss is not None
     assert not loss.is_offered
     assert "orders-1 reject the username and password in the Secret orders-admin" in loss.text

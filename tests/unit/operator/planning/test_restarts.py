@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary
+from sybline_operator.manifests.template_summary import TEMPLATE_SUMMARY_ANNOTATION, read_template_summary
 from sybline_operator.planning.restarts import (
     DAYS,
     PendingRestart,
@@ -299,7 +299,7 @@ def test_started_rollout_pauses_outside_the_maintenance_window() -> None:
 def test_pending_restart_is_attributed_to_a_spec_change_if_the_pod_template_has_no_summary_annotation() -> None:
     seen = running(wanted())
     assert seen.workload is not None
-    silent = replace(seen, workload=replace(seen.workload, made_of=""))
+    silent = replace(seen, workload=replace(seen.workload, template_summary=""))
     found = assess_restart(wish(wanted(image="sybline:2")), silent, Restarts(), approved_with="", now=NOON)
     assert found is not None
     assert found.cause is RestartCause.SPEC
@@ -308,9 +308,9 @@ def test_pending_restart_is_attributed_to_a_spec_change_if_the_pod_template_has_
 def test_operator_downgrade_restarts_no_member_if_the_template_annotation_has_unknown_fields() -> None:
     seen = running(wanted())
     assert seen.workload is not None
-    later = json.dumps({**json.loads(seen.workload.made_of), "sidecars": ["audit"]})
-    pods = tuple(replace(pod, template="other", made_of=later) for pod in seen.pods)
-    other = replace(seen.workload, template_hash="other", made_of=later)
+    later = json.dumps({**json.loads(seen.workload.template_summary), "sidecars": ["audit"]})
+    pods = tuple(replace(pod, template="other", template_summary=later) for pod in seen.pods)
+    other = replace(seen.workload, template_hash="other", template_summary=later)
     found = assess_restart(
         wish(wanted()), replace(seen, workload=other, pods=pods), Restarts(), approved_with="", now=NOON
     )
@@ -355,10 +355,10 @@ def test_every_template_change_caused_by_the_spec_is_listed_in_the_pending_resta
 
 def test_pod_template_summary_annotation_round_trips_and_does_not_affect_the_template_hash() -> None:
     template = workload.pod_template(wanted())
-    text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
-    assert read_template_summary(text) == wish(wanted()).made_of
+    text = template["metadata"]["annotations"][TEMPLATE_SUMMARY_ANNOTATION]
+    assert read_template_summary(text) == wish(wanted()).template_summary
     same_pods = wanted(image="sybline:1")
     assert wish(same_pods).hash == wish(wanted("sybline:1")).hash
-    assert wish(same_pods).made_of != wish(wanted("sybline:1")).made_of
+    assert wish(same_pods).template_summary != wish(wanted("sybline:1")).template_summary
     assert read_template_summary("{}") is None
     assert read_template_summary("") is None

@@ -12,7 +12,7 @@ from sybline.amqp_codec.properties import join_properties
 from sybline.api.admin.paging import paginate_names, read_page_size
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
-from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
+from sybline.conventions.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from sybline.api.admin.permissions import permissions_to_proto_fields
 from sybline.auth.claims import ClaimedPermissions, LoginRejectedError
-from sybline.identities import KUBERNETES
+from sybline.conventions.identities import KUBERNETES
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.member import MemberServices

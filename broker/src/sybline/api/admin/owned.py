@@ -4,7 +4,7 @@ from sybline import limits
 from sybline.api.admin.accounts import parse_role_permissions
 from sybline.api.admin.identities import read_identities
 from sybline.auth.rabbitmq_hashes import NO_PASSWORD
-from sybline.role_names import per_user_role_name
+from sybline.conventions.role_names import per_user_role_name
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials

@@ -16,10 +16,10 @@ from sybline.api.admin.option_requests import (
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
+from sybline.conventions.role_names import ROLE_PREFIX
 from sybline.limits import TTL_MS_MAX, UNIQUE_KEYS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings, unit_warnings
-from sybline.role_names import ROLE_PREFIX
 from sybline.service.call import Call
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.privileges import SeeInListing

@@ -7,7 +7,7 @@ accepts the token (S-1).
 from sybline import limits
 from sybline.api.dispatch import OK_STATUS
 from sybline.auth.tokens import hash_token, new_consumer_id, new_token
-from sybline.identities import CERTIFICATE_LOGIN_KEY
+from sybline.conventions.identities import CERTIFICATE_LOGIN_KEY
 from sybline.service.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials

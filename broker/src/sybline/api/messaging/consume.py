@@ -28,6 +28,7 @@ from sybline.api.messaging.consume_request import (
 )
 from sybline.api.preauth import read_request
 from sybline.api.stream_reads import check_history, read_options
+from sybline.conventions.identities import RESUMABLE_KEY
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
@@ -38,7 +39,6 @@ from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.named_reader import OffsetStoringReader
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
-from sybline.identities import RESUMABLE_KEY
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices

@@ -30,14 +30,19 @@ log = logging.getLogger(__name__)
 
 
 class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
-    """The revocations that one `JobConsumer` knows."""
+    """The revocations that one `JobConsumer` knows.
+
+    Records of the stream go into `_stored`. The keys of a revoke command go into `_unstored`, because a sender without
+    `setup` writes no record. After a short delay, a background thread writes those that still have none, and the loop
+    then moves them to `_stored`. Both tables revoke a task.
+    """
 
     requires = (Control,)  # A stream that is created after this step's start is noticed by its command.
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
         self._consumer, consumer.revocations = consumer, self
-        self._stored, self._heard = RevokedKeys(), RevokedKeys()  # The latter are not known to be stored.
+        self._stored, self._unstored = RevokedKeys(), RevokedKeys()
         self._stream: RevocationStream | None = None
         self._timer: Any = None
         self._failures = self._next_offset = 0
@@ -56,7 +61,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         self._timer = None  # Celery drops its timers with a connection.
         self._stream = open_stream(consumer.app, consumer.connection)
         self._follow(self._stream, catch_up=True)
-        if self._heard:
+        if self._unstored:
             self._schedule(random.uniform(*_STORE_AFTER_S))
 
     def stop(self, consumer: Any) -> None:
@@ -69,14 +74,14 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def shutdown(self, consumer: Any) -> None:
         self.stop(consumer)
-        self._store(self._heard)
+        self._store(self._unstored)
 
     def covers(self, request: Any) -> bool:
         """Return whether a received task is revoked."""
-        if not (self._heard or self._stored):
+        if not (self._unstored or self._stored):
             return False
         sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
-        revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._heard, self._stored))
+        revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._unstored, self._stored))
         if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
             if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and dumps(request.id) in self._stored:
                 return True
@@ -100,38 +105,45 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         try:
             self._stored.add(*decode_record(record))
         except ValueError:
-            log.warning("The stream of revocations has a message that is none: %r", record[:100])
+            log.warning(
+                "Skipping a message in the stream of revocations that is not a revocation record: %r", record[:100]
+            )
 
     def _on_command(self, keys: list[str]) -> None:
-        self._heard.add(keys, self._consumer.app.now().timestamp())
+        self._unstored.add(keys, self._consumer.app.now().timestamp())
         self._schedule(random.uniform(*_STORE_AFTER_S))
 
     def _schedule(self, delay_s: float) -> None:
         if self._timer is None:  # Only the loop may use its connection, and a timer may have a greenlet of its own.
-            self._timer = self._consumer.timer.call_after(delay_s, self._consumer.call_soon, (self._sync,))
+            self._timer = self._consumer.timer.call_after(
+                delay_s, self._consumer.call_soon, (self._store_in_background,)
+            )
 
-    def _sync(self) -> None:
-        heard, stored = dict(self._heard), dict[str, float]()
-        self._consumer.background.run(
-            lambda: stored.update(heard if self._store(heard) else {}),
-            lambda: self._consumer.call_soon(self._on_synced, stored),
-        )
+    def _store_in_background(self) -> None:
+        batch, written = dict(self._unstored), dict[str, float]()  # The thread gets a copy, and reports in `written`.
 
-    def _on_synced(self, stored: dict[str, float]) -> None:
-        for key, at_s in stored.items():
+        def write() -> None:
+            if self._store(batch):
+                written.update(batch)
+
+        self._consumer.background.run(write, lambda: self._consumer.call_soon(self._on_written, written))
+
+    def _on_written(self, written: dict[str, float]) -> None:
+        for key, at_s in written.items():
             self._stored.add([key], at_s)
-            if self._heard.get(key) == at_s:  # Otherwise it was revoked again meanwhile.
-                del self._heard[key]
-        self._timer, self._failures = None, 0 if stored or not self._heard else self._failures + 1
-        if self._heard and self._failures < _ATTEMPTS:
+            if self._unstored.get(key) == at_s:  # Otherwise it was revoked again meanwhile.
+                del self._unstored[key]
+        has_failed = bool(self._unstored) and not written
+        self._timer, self._failures = None, self._failures + 1 if has_failed else 0
+        if self._unstored and self._failures < _ATTEMPTS:
             self._schedule(_RETRY_S if self._failures else random.uniform(*_STORE_AFTER_S))
         if self._stream is not None and not self._stream.is_followed:
             self._follow(self._stream, catch_up=False)
 
-    def _store(self, heard: dict[str, float]) -> bool:
+    def _store(self, batch: dict[str, float]) -> bool:
         """Store the revocations of a sender without `setup`, such as Flower."""
-        missing = [key for key, at_s in heard.items() if self._stored.get(key, 0) < at_s - _SAME_COMMAND_S]
-        return not missing or store_revocation(self._consumer.app, missing, at_s=max(map(heard.__getitem__, missing)))
+        missing = [key for key, at_s in batch.items() if self._stored.get(key, 0) < at_s - _SAME_COMMAND_S]
+        return not missing or store_revocation(self._consumer.app, missing, at_s=max(map(batch.__getitem__, missing)))
 
 
 class _Node(Extension):

@@ -15,7 +15,7 @@ from sybline import limits
 from sybline.celery.transport.leases import Subscription
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
-from sybline.user_grants import RPC_QUEUE_NAME
+from sybline.conventions.user_grants import RPC_QUEUE_NAME
 
 ABANDONED_MS: Final = 300_000  # Once a queue has had a consumer, it expires after this long without one.
 _EXIT_S: Final = 3.0

@@ -11,9 +11,9 @@ from sybline.cli.commands.removals import delete_if_exists, describe_current_vho
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_table, without_empty_columns
 from sybline.client.listing import list_all
+from sybline.conventions.exchange_kinds import HASH_PROPERTIES, KINDS, PREDECLARED, kind_from_proto, kind_to_proto
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.exchange_kinds import HASH_PROPERTIES, KINDS, PREDECLARED, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
 
 EXCHANGES: Final = CommandGroup("""\

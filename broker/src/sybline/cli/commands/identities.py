@@ -9,7 +9,7 @@ from sybline.cli.commands.roles import format_regex_permissions
 from sybline.cli.credentials import load_token
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration
-from sybline.identities import CERTIFICATES, KUBERNETES, is_jwt, service_account_subject
+from sybline.conventions.identities import CERTIFICATES, KUBERNETES, is_jwt, service_account_subject
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 

@@ -10,7 +10,7 @@ from sybline.cli.connection_flags import add_profile_argument, add_vhost_argumen
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
-from sybline.identities import is_jwt
+from sybline.conventions.identities import is_jwt
 
 _TIMEOUT_S: Final = 30.0
 _LOG_OUT_S: Final = 10.0

@@ -11,7 +11,7 @@ from sybline.cli.commands.removals import delete_if_exists, describe_current_vho
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.listing import list_all
-from sybline.policy_targets import APPLY_TO
+from sybline.conventions.policy_targets import APPLY_TO
 from sybline.queue_options.advice import ack_preconditions, unit_warnings
 from sybline.util.text import escape_controls
 from sybline.v1 import vhosts_pb2 as pb

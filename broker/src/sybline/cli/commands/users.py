@@ -15,9 +15,9 @@ from sybline.cli.output import CommandResult, format_table, with_owner_column, w
 from sybline.cli.prompts import ask_new_password
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
-from sybline.exchange_kinds import PREDECLARED, kind_from_proto
-from sybline.role_names import per_user_role_name
-from sybline.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants
+from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
+from sybline.conventions.role_names import per_user_role_name
+from sybline.conventions.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2

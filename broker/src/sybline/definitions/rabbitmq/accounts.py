@@ -24,6 +24,8 @@ from sybline.auth.rabbitmq_permissions import (
     build_shared_role,
     might_contain_topic_permissions,
 )
+from sybline.conventions.exchange_kinds import PREDECLARED
+from sybline.conventions.identities import CERTIFICATES
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import EXPRESSIONS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import (
@@ -37,8 +39,6 @@ from sybline.definitions.rabbitmq.export import (
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
-from sybline.exchange_kinds import PREDECLARED
-from sybline.identities import CERTIFICATES
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import escape_name
 from sybline.state_machine.accounts.roles import ROOT

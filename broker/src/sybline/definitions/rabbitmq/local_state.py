@@ -4,6 +4,7 @@ import json
 
 from sybline.api.admin.exchanges import describe_exchange
 from sybline.api.admin.queues import queue_to_proto
+from sybline.conventions.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.definitions.model import (
     CONSUMERS,
     POLICY_SECTIONS,
@@ -13,7 +14,6 @@ from sybline.definitions.model import (
     build_queue_entry,
 )
 from sybline.definitions.rabbitmq.export import RabbitVhost
-from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.machine import StateMachine

@@ -16,9 +16,9 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
+from sybline.conventions.exchange_kinds import DELAYED_TYPE
 from sybline.definitions.file import FILE_BYTES_MAX, check_size
 from sybline.definitions.model import InvalidDefinitions
-from sybline.exchange_kinds import DELAYED_TYPE
 
 _Entry = TypeVar("_Entry")
 _CONNECTION_COLUMNS: Final = "vhost,user,protocol"

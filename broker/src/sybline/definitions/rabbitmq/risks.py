@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from sybline import limits
+from sybline.conventions.exchange_kinds import DELAYED_TYPE
 from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.management import RunningQueue
-from sybline.exchange_kinds import DELAYED_TYPE
 from sybline.state_machine.declared.policy_keys import applicable_kinds
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.util.text import escape_controls

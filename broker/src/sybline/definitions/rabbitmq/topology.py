@@ -6,6 +6,7 @@ It only adds to a cluster, except that it repairs the queues that earlier releas
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.definitions.exchanges import diff_declaration_fields
 from sybline.definitions.model import (
     CONSUMERS,
@@ -22,7 +23,6 @@ from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.definitions.rabbitmq.queues import ConvertedQueue, explain_ignored_argument
 from sybline.definitions.rules import check_rules
-from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.state_machine.declared.arguments import STREAM
 from sybline.state_machine.declared.binding_arguments import write_arguments

@@ -14,13 +14,13 @@ from itertools import count
 from typing import Final
 
 from sybline import limits
+from sybline.conventions.exchange_kinds import kind_to_proto
 from sybline.definitions.exchanges import DefinedBinding, plan_exchange_deletion
 from sybline.definitions.model import POLICY_SECTIONS, Change, Definition, build_policy_entry, describe_object
 from sybline.definitions.queues import build_redefinition
 from sybline.definitions.steps.behaviour import Behaviour, higher_limits
 from sybline.definitions.steps.vhost_model import EXCHANGES, Key, Step, VhostModel
 from sybline.definitions.vhosts import build_policy, plan_policy_deletion
-from sybline.exchange_kinds import kind_to_proto
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
 from sybline.v1 import exchanges_pb2, queues_pb2, vhosts_pb2

@@ -5,11 +5,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias
 
 from sybline import limits
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, kind_from_proto
 from sybline.definitions.exchanges import DefinedBinding, read_bindings
 from sybline.definitions.model import Change, Definitions
 from sybline.definitions.steps.behaviour import Behaviour
 from sybline.definitions.steps.vhost_model import EXCHANGES, QUEUES, Key, VhostModel
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, kind_from_proto
 
 _Edges: TypeAlias = defaultdict[Key, set[Key]]
 _KEYS: Final = "routing keys"  # A node for each key of the default exchange.

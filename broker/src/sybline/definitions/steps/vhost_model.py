@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from msgspec import structs
 
 from sybline import limits
+from sybline.conventions.exchange_kinds import PREDECLARED
 from sybline.definitions.model import (
     POLICY_SECTIONS,
     Change,
@@ -17,7 +18,6 @@ from sybline.definitions.model import (
 )
 from sybline.definitions.steps.behaviour import Behaviour, Target, derive_behaviour
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
-from sybline.exchange_kinds import PREDECLARED
 from sybline.queue_options import InvalidOption, QueueOptions
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments

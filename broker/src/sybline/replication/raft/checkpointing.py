@@ -43,18 +43,19 @@ class Checkpointing:
         upkeep: CompactionScheduler,
         state: ReplicatedState,
         listener: NodeListener,
-        distance: CheckpointThresholds,
+        thresholds: CheckpointThresholds,
     ) -> None:
         self._core = core
         self._replicator = replicator
         self._upkeep = upkeep
         self._state = state
         self._listener = listener
-        self.distance = distance
+        self.thresholds = thresholds
         self._job: CheckpointJob | None = None
         self._not_before_s = -math.inf
         self._requested_index = 0
-        self._begun = self._written = self._forced = 0  # Checkpoints are numbered as they begin.
+        # Checkpoints are numbered as they begin. These are the last that was begun, written, and asked for by `force`.
+        self._begun = self._written = self._forced = 0
         self._retention_due_s = -math.inf
         self.disk_low_mark_bytes = 0  # retained log must not raise the disk alarm
         self.reset()
@@ -80,7 +81,7 @@ class Checkpointing:
     def reset(self) -> None:
         """Reset the counters that are compared with the checkpoint thresholds."""
         self._log_bytes, self._work_s = 0, 0.0
-        self._begun_after = (0, 0.0)  # both values at the start of the running checkpoint
+        self._counters_at_begin = (0, 0.0)  # They are restored if the running checkpoint fails.
 
     def on_applied(self, log_bytes: int, work_s: float) -> None:
         """Count the size and apply time of newly applied entries toward the checkpoint thresholds."""
@@ -89,7 +90,7 @@ class Checkpointing:
 
     def begin_if_due(self) -> None:
         """Begin a checkpoint if a threshold is reached, one was requested, or one would free unneeded files."""
-        journal, index, distance = self._core.journal, self._core.applied_index, self.distance
+        journal, index, thresholds = self._core.journal, self._core.applied_index, self.thresholds
         now_s, newest = self._core.now_s(), journal.checkpoints.newest.index
         if now_s >= self._retention_due_s:
             self._retention_due_s = now_s + RETENTION_POLL_S
@@ -103,20 +104,24 @@ class Checkpointing:
                 self.request(journal.first)
         is_forced = self._forced > self._begun and journal.damage.count > 0
         if not is_forced and (
-            index - newest < distance.entries
-            and self._log_bytes < distance.log_bytes
-            and self._work_s < distance.work_s
+            index - newest < thresholds.entries
+            and self._log_bytes < thresholds.log_bytes
+            and self._work_s < thresholds.work_s
             and self._requested_index <= newest
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return
         earliest = max(1, newest) if is_forced else newest + 1
         is_free = self._job is None and earliest <= index <= journal.durable
-        if is_free and now_s >= self._not_before_s and not self._would_be_foreign(index):
+        if is_free and now_s >= self._not_before_s and not self._is_from_earlier_cluster(index):
             self.begin(index)
 
-    def _would_be_foreign(self, index: int) -> bool:
-        """Return whether ORIGIN would reject a checkpoint, because the entry is from before a restore or a recovery."""
+    def _is_from_earlier_cluster(self, index: int) -> bool:
+        """Return whether the entry at `index` is from before a restore or a quorum recovery.
+
+        Its checkpoint would carry the earlier cluster's UID, so the next start would reject it as another cluster's
+        file (storage/origin.py).
+        """
         owner = self._core.journal.directory.owner
         return owner.inherited is not None and self._core.configurations.at(index).cluster_uid != owner.uid
 
@@ -145,9 +150,9 @@ class Checkpointing:
 
     def begin(self, index: int) -> None:
         """Begin a checkpoint at `index`, the last applied entry. No other checkpoint may be in progress."""
-        begun_after = (self._log_bytes, self._work_s)
+        counters_at_begin = (self._log_bytes, self._work_s)
         self.reset()
-        self._begun_after = begun_after
+        self._counters_at_begin = counters_at_begin
         journal = self._core.journal
         self._begun += 1
         if journal.checkpoints.intact:
@@ -184,7 +189,7 @@ class Checkpointing:
             self._core.configurations.drop_before(job.index)
             self._listener.checkpointed(job.index)
         else:  # nothing was written, so the last checkpoint is as far behind as before
-            self.on_applied(*self._begun_after)
+            self.on_applied(*self._counters_at_begin)
             self._not_before_s = self._core.now_s() + RETRY_S
 
     def _has_live_bodies(self, first: int, end: int) -> bool:

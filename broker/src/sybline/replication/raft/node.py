@@ -147,7 +147,7 @@ class RaftNode(RaftCore):
             upkeep=self.upkeep,
             state=self.state,
             listener=self._listener,
-            distance=thresholds,
+            thresholds=thresholds,
         )
         self._demands = FullSnapshotRequests(
             self, self.replicator, self.leadership, self.checkpointing, features.full_snapshot_requests

@@ -3,7 +3,7 @@
 from typing import Final
 
 from sybline.amqp_codec import methods
-from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, remove_binding
 from sybline.service.amqp_model.declarations import check_equivalent

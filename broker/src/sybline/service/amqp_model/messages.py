@@ -24,7 +24,7 @@ from sybline.amqp_codec.properties import (
     split_properties,
 )
 from sybline.auth.claims import token_account_name
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.jobs.schedule_headers import (
     SCHEDULE_HEADERS,
 )

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline.amqp_codec import methods
-from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.service.errors import quote
 

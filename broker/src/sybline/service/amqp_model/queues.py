@@ -13,7 +13,7 @@ from sybline.amqp_codec.extensions import (
     JOB_LIMITS_ARGUMENT,
     KEEP_LIMITS_ARGUMENT,
 )
-from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding

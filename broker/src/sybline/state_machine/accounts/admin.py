@@ -5,7 +5,7 @@ in this order: session, permission, retry detection, existence of the target, st
 """
 
 from sybline import limits
-from sybline.role_names import ROLE_PREFIX
+from sybline.conventions.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role

@@ -6,7 +6,7 @@ from typing import Final, Literal, TypeAlias
 from msgspec import Struct
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import Expressions, TopicExpressions
 from sybline.state_machine.patterns.matcher import WEIGHT_MAX, compile_pattern, search
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, QUEUE_ACTIONS, Action

@@ -7,7 +7,7 @@ resolves any race between a login and a change of that mapping.
 from msgspec import structs
 
 from sybline import limits
-from sybline.identities import CERTIFICATES
+from sybline.conventions.identities import CERTIFICATES
 from sybline.state_machine.accounts import login
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.sessions import Session

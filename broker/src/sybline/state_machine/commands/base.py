@@ -61,7 +61,7 @@ class PasswordHash(Stored, frozen=True):
 class ClientIdentity(Stored, frozen=True):
     """The identity in a JWT or a client certificate."""
 
-    issuer: str  # A URL, or one of the names in `sybline.identities`.
+    issuer: str  # A URL, or one of the names in `sybline.conventions.identities`.
     subject: str
 
 

@@ -2,7 +2,7 @@
 
 from typing import ClassVar, TypeAlias
 
-from sybline.exchange_kinds import FIRST_KINDS, ExchangeKind
+from sybline.conventions.exchange_kinds import FIRST_KINDS, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import ClassVar, Final, TypeAlias
 
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
 from sybline.state_machine.metadata.occurrences import (

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER
-from sybline.exchange_kinds import (
+from sybline.conventions.exchange_kinds import (
     AMQP_TYPES,
     BY_QUEUE_NAME,
     DELAYED_KIND,

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.queue_options import QueueOptions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.binding_arguments import write_json

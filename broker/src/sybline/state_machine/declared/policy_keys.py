@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
-from sybline.policy_targets import APPLY_TO as APPLY_TO
-from sybline.policy_targets import EXCHANGE as EXCHANGE
+from sybline.conventions.policy_targets import APPLY_TO as APPLY_TO
+from sybline.conventions.policy_targets import EXCHANGE as EXCHANGE
 from sybline.queue_options import BY_NAME
 from sybline.queue_options.flow_keys import (
     DEDUPLICATION,

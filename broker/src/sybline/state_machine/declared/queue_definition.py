@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 
 from msgspec import structs
 
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.queue_options.flow_keys import (
     FLOW_KEYS,
     merge_stricter_limits,

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions, Enqueue, EnqueueFrame
 from sybline.util.binary import NUMBERS, column_from_bytes
 

@@ -7,7 +7,7 @@ of two competing controllers succeeds.
 from msgspec import structs
 
 from sybline import limits
-from sybline.role_names import ROLE_PREFIX, per_user_role_name
+from sybline.conventions.role_names import ROLE_PREFIX, per_user_role_name
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role

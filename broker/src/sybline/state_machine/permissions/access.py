@@ -7,7 +7,7 @@ and `sybline users may` use the same check.
 from collections.abc import Sequence
 from typing import Final
 
-from sybline.role_names import ROLE_PREFIX
+from sybline.conventions.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY

@@ -9,7 +9,8 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.user_grants import REPLACE_MARK
 from sybline.jobs import revocations
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
@@ -19,7 +20,6 @@ from sybline.state_machine.permissions.subject import Subject, Verdict, destinat
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import account_of
-from sybline.user_grants import REPLACE_MARK
 
 _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
 # RabbitMQ wants permissions for server-named queues, but none for direct reply-to.

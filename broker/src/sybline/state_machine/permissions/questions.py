@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.state_machine.accounts.expressions import permissions_to_bind, required_permissions
 from sybline.state_machine.commands import Caller, DeclareQueue
 from sybline.state_machine.permissions import privileges

@@ -5,8 +5,9 @@ from typing import Final, Protocol, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
 
-from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.role_names import ROLE_PREFIX
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.role_names import ROLE_PREFIX
+from sybline.conventions.user_grants import RPC_QUEUE_NAME, RPC_QUEUES
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, required_permissions
 from sybline.state_machine.accounts.grants import Grant, Grants
@@ -17,7 +18,6 @@ from sybline.state_machine.permissions.sources import list_sources
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
-from sybline.user_grants import RPC_QUEUE_NAME, RPC_QUEUES
 
 Verdict: TypeAlias = Rejected | None  # None allows an operation. A rejection has the reason.
 ACCESS_LIST: Final = "access list"

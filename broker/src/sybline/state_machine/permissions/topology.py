@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import (
     Need,

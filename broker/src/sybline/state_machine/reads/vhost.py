@@ -6,7 +6,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from sybline.exchange_kinds import ExchangeKind
+from sybline.conventions.exchange_kinds import ExchangeKind
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import AddBinding, Caller, Enqueue, Owner, Permission, Policy, VhostSettings
 from sybline.state_machine.declared.policy_keys import EXCHANGE

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.role_names import per_user_role_name
+from sybline.conventions.role_names import per_user_role_name
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.replies import Reason, Rejected

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Owner, VhostSettings

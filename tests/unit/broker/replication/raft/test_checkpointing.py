@@ -24,7 +24,7 @@ from tests.support.node_table import Silent
 
 KIB = 1024
 OPTIONS = JournalOptions(segment_bytes=16 * KIB, recent_bytes=0, margin_entries=10_000, margin_bytes=32 * KIB)
-DISTANCE = CheckpointThresholds(entries=100_000, log_bytes=64 * KIB)
+THRESHOLDS = CheckpointThresholds(entries=100_000, log_bytes=64 * KIB)
 
 
 class ConsumedState(ReplicatedState):
@@ -70,7 +70,7 @@ class Member:
             upkeep=CompactionScheduler(self._core, state),
             state=state,
             listener=Silent(),
-            distance=DISTANCE,
+            thresholds=THRESHOLDS,
         )
 
     def lose_follower(self) -> Progress:

@@ -114,7 +114,7 @@ def test_installed_snapshot_is_mirrored():
     for each in scene.members:
         if each.number not in scene.running:
             each.start()
-    member.node.checkpointing.distance = CheckpointThresholds()
+    member.node.checkpointing.thresholds = CheckpointThresholds()
     scene.until(lambda: member.installs)
     scene.tick(20)
     assert_checkpoint_is_mirrored(member)
@@ -128,7 +128,7 @@ def test_start_replaces_an_outdated_mirror_of_the_root_file():
     member.disk.poke(*member.files("mirror-checkpoint-*"), outdated)
     member.stop()
     member.start()
-    member.node.checkpointing.distance = CheckpointThresholds()
+    member.node.checkpointing.thresholds = CheckpointThresholds()
     scene.tick(20)
     assert_checkpoint_is_mirrored(member)
 

@@ -410,7 +410,7 @@ def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
 def test_incremental_checkpoint_detects_corruption_in_a_file_reused_from_the_previous_checkpoint():
     scene = Scene()
     for member in scene.members:
-        member.node.checkpointing.distance = CheckpointThresholds()
+        member.node.checkpointing.thresholds = CheckpointThresholds()
     scene.extend(1)
     member, before = scene.leader, scene.leader.journal.checkpoint_index
     path, at = scene.place(member, "index")

@@ -2,8 +2,8 @@
 
 import pytest
 
+from sybline.conventions.user_grants import expand_grants
 from sybline.state_machine import commands as c
-from sybline.user_grants import expand_grants
 from tests.support.amqp import serving_amqp
 from tests.support.tenants import add_tenant, confirming, publish
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from sybline import limits
 from sybline.amqp_codec.fields import Timestamp
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.queue_options import QueueOptions
 from sybline.state_machine.declared import arguments
 

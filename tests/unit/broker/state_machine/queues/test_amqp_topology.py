@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.commands import (
     AddBinding,
     AnyCommand,

@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from sybline import limits
-from sybline.exchange_kinds import ExchangeKind
+from sybline.conventions.exchange_kinds import ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AddBinding,

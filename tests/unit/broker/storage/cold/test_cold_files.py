@@ -344,7 +344,7 @@ def publish_all_then_lease(broker: LoneBroker, rounds: int) -> list[int]:
 
 
 def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
-    broker.node.checkpointing.distance = CheckpointThresholds()
+    broker.node.checkpointing.thresholds = CheckpointThresholds()
 
 
 @pytest.mark.usefixtures("little_may_be_dead")

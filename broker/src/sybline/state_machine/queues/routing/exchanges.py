@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.exchange_kinds import DELAYED_KIND, FIRST_PREDECLARED, PREDECLARED, ExchangeKind
+from sybline.conventions.exchange_kinds import DELAYED_KIND, FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows

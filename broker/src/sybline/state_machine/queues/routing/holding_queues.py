@@ -1,7 +1,11 @@
-"""Creates and deletes the queues in which the messages of delayed exchanges wait (R-14).
+"""Creates and deletes holding queues, in which the messages of a delayed exchange wait until they are due (R-14).
 
-Such a queue has only scheduled messages, and due ones, which are parked and routed like dead letters. It appears with
-the first of them, and outlives its exchange while it has any, because the exchange may be declared again.
+A holding queue has no consumers. Its dead-letter exchange is the delayed exchange itself, so the code for dead letters
+routes each due message to the bound queues. It also keeps the message while one of those is full, and drops it if no
+binding matches.
+
+The queue is created with the first delayed message. It outlives its exchange while it has messages, because the
+exchange may be declared again.
 """
 
 from collections.abc import Collection

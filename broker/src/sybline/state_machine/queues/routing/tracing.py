@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.metadata.header_values import read_cc_keys, without_cc_routing
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import target_by_queue_name
 from sybline.state_machine.queues.queue import Queue

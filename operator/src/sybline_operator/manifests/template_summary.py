@@ -11,7 +11,7 @@ from typing import Final
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, digest
 
-MADE_OF_ANNOTATION: Final = "sybline.io/made-of"
+TEMPLATE_SUMMARY_ANNOTATION: Final = "sybline.io/made-of"
 
 
 @dataclass(frozen=True, slots=True)

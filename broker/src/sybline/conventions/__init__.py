@@ -1,0 +1,1 @@
+"""Names and naming rules on which members, clients and the operator must agree."""
