@@ -64,8 +64,12 @@ class JobOperations(ABC):
     ) -> Counts:
         """Count all matching messages, and those with each value of some fields."""
         counts = Counts(by, values_max)
-        await self.run(Scan(pb.CountMessagesRequest(name=queue, filter=wanted, by=counts.values)), counts.add)
+        await self.add_to(counts, queue, wanted)
         return counts
+
+    async def add_to(self, counts: Counts, queue: str, wanted: pb.MessageFilter) -> None:
+        """Add the matching messages of a queue to a count."""
+        await self.run(Scan(pb.CountMessagesRequest(name=queue, filter=wanted, by=counts.values)), counts.add)
 
     async def redrive(
         self, queue: str, wanted: pb.MessageFilter, limit: int | None, *, to: str, cursor: str = ""

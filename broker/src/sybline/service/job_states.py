@@ -53,12 +53,15 @@ def read_time_ms(message: _Message) -> int:
 def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple[str, str]:
     """Return the shell command that stops a running job, or "", and what its user must know."""
     job_id, (command, advice) = content.job_id(), content.framework().stop
-    if command and job_id[:1].isalnum() and job_id.isprintable():
+    is_typable = job_id[:1].isalnum() and job_id.isprintable()
+    if command and is_typable:
         return command.format(quote(job_id)), advice
-    again = (
-        "Its unacked jobs then start again elsewhere. To prevent that for this one, first delete it: "
-        f"give `sybline queues purge` the flags --id {message_id} --unacked."
+    delete = (
+        f"give `sybline jobs cancel` the flags --state running --job-id {quote(job_id)}"
+        if is_typable
+        else f"give `sybline queues purge` the flags --id {message_id} --unacked"
     )
+    again = f"Its jobs then start again elsewhere. To prevent that for this one, first delete it: {delete}."
     if found := find_process(worker):
         pid, host = found
         return f"kill -KILL {pid}", f"Run this on {host}. It stops the whole worker. {again}"

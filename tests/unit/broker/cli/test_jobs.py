@@ -131,6 +131,31 @@ async def test_cancel_spares_the_jobs_that_arrive_during_its_question(broker, ty
     assert await list_ids(typed) == "bb"
 
 
+async def test_failed_jobs_of_all_queues_are_counted_by_error_and_tenant(broker, typed):
+    for queue, id_, tenant in (("mail", "a", "acme"), ("shop", "b", "acme"), ("shop", "c", "zeta")):
+        await fail(broker, queue, id_, tenant)
+    await send(broker, "shop", "w")
+    (tally,) = (await read(typed, "list --state failed --by tenant"))["tallies"]
+    assert tally["values"] == [{"value": "acme", "jobs": 2}, {"value": "zeta", "jobs": 1}]
+    head, row, _, last = (await typed("jobs list shop --state failed --by error"))[1].splitlines()
+    assert (head.split(), row.split()[:2], last) == (["JOBS", "ERROR", "EXAMPLE"], ["2", "KeyError"], "2 jobs")
+
+
+async def test_running_job_is_cancelled_only_by_its_state_and_never_starts_again(broker, typed, monkeypatch):
+    monkeypatch.setattr("sybline.cli.runner.is_confirmed", lambda _question: True)
+    for id_ in "abw":
+        await send(broker, "shop", id_)
+    async with broker.consume("shop", prefetch=2) as consumer:
+        for _ in "ab":
+            await consumer.receive()
+        await typed("queues pause shop")
+        assert (await read(typed, "cancel --job-id a --yes"))["changed"] == 0
+        status, said = await typed("jobs cancel --state running --job-id a")
+        assert (status, said.splitlines()[0]) == (0, "1 job cancelled (1 in shop)")
+        assert (await read(typed, "cancel --state running --job-id w --yes"))["changed"] == 0
+    assert await list_ids(typed) == "bw"
+
+
 @pytest.mark.parametrize("letters", ["actors.XQ", "shared"])
 async def test_failed_jobs_are_found_behind_a_routing_key(api, broker, typed, letters):
     await broker.create_queue(letters)

@@ -18,6 +18,7 @@ from sybline.v1 import queues_pb2 as pb
 
 _QUEUES_NAMED: Final = 10
 _RUNNING: Final = pb.MESSAGE_STATE_LEASED
+_STILL_RUN: Final = "They will not start again, but they run on until they end or you stop their workers."
 _NOT_FAILED: Final = ("scheduled", "retrying", "waiting")  # In the order in which a job passes them.
 
 
@@ -61,7 +62,7 @@ class ChangeCommand:
         for queue, place, wanted in self._list_scans(selection, arguments):
             with selection.noting(place):
                 counts = await selection.jobs.count(place, wanted, ["state"])
-                matched = counts.matched - counts.values["state"]["unacked"]
+                matched = counts.matched - (0 if arguments.state == "running" else counts.values["state"]["unacked"])
                 arguments.counted[place, wanted.job_state] = Counted(matched, counts.first_cursor)
                 totals[queue] += matched
         if not totals.total():
@@ -87,7 +88,8 @@ class ChangeCommand:
         none = f"no {arguments.state or self.covered} job matches{hint_at_name(arguments)}"
         text = describe() or (f"no job was {self.done}" if selection.notes else none)
         data = {"changed": totals.total(), "kept": kept, "queues": dict(+totals)}
-        return selection.report(data, [text], is_change=True)
+        still_run = [_STILL_RUN] if arguments.state == "running" and totals.total() else []
+        return selection.report(data, [text, *still_run], is_change=True)
 
     async def _change(self, selection: JobSelection, place: str, wanted: pb.MessageFilter) -> tuple[int, int]:
         """Return how many jobs were changed, and how many matches were kept."""
@@ -100,7 +102,8 @@ class ChangeCommand:
         elif most != 0 and self is RUN_NOW:
             changed = await jobs.run_now(place, wanted, most, cursor=cursor)
         elif most != 0:
-            changed = (await jobs.delete(place, wanted, most, unacked=False, decode=False, cursor=cursor)).purged
+            is_running = wanted.job_state == "running"
+            changed = (await jobs.delete(place, wanted, most, unacked=is_running, decode=False, cursor=cursor)).purged
         if _RUNNING in wanted.states:  # A change that stops at its limit may not have met them.
             kept = (await jobs.count(place, read_job_filter(jobs.arguments, states=[_RUNNING]))).matched
         return changed, kept

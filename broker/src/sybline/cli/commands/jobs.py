@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from sybline.cli.arguments import integer_parser, require_utf8
+from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands import job_figures, job_history, job_page
 from sybline.cli.commands.job_changes import CANCEL, RETRY, RUN_NOW, ChangeCommand
@@ -18,7 +18,7 @@ from sybline.cli.commands.job_selection import (
     read_job_filter,
 )
 from sybline.cli.commands.job_summary import summarise
-from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.queue_messages import format_queue_arguments, tabulate_counts
 from sybline.cli.commands.queue_texts import count_failures, format_time_until
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import (
@@ -31,6 +31,7 @@ from sybline.cli.output import (
 )
 from sybline.client.job_operations import FoundJob
 from sybline.client.job_queues import JOB_STATES, effective_options, routes_failures_elsewhere
+from sybline.client.scans import Counts
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
@@ -42,6 +43,7 @@ Without a command, it shows each job queue: its jobs by state, its workers, and 
 examples:
   sybline jobs                                             what waits, and why
   sybline jobs list --state failed --since 1h              recent failures with their errors
+  sybline jobs list --state failed --by error              count the failures by cause
   sybline jobs show JOB_ID                                 what happened to one job
   sybline jobs retry --tenant acme                         run a tenant's failed jobs again
   sybline jobs figures                                     which job is slow or failing
@@ -54,6 +56,7 @@ Exit status: 0 on success, 1 if the request failed or a change is incomplete, 2 
 )
 _CELL_CHARACTERS: Final = 60
 _OUTCOMES: Final = {"done": "done", "retrying": "retried", "failed": "failed", "unknown": "unknown"}  # By state.
+_FIELDS: Final = {"job": "job", "tenant": "group", "error": "cause"}  # The API's names, by those of --by.
 _QUEUE: Final = argument(
     "name", nargs="?", type=parse_queue_name, metavar="QUEUE", help="only this queue (default: all with jobs)"
 )
@@ -63,12 +66,19 @@ _COUNT: Final = argument(
 
 
 @JOBS.command(
-    "list", "list the jobs that wait, run or have failed", _QUEUE, _COUNT, partial(add_job_filter, states=JOB_STATES)
+    "list",
+    "list the jobs that wait, run or have failed",
+    _QUEUE,
+    _COUNT,
+    argument("--by", **choice_kwargs(tuple(_FIELDS)), help="count the jobs by this field, in place of listing them"),
+    partial(add_job_filter, states=JOB_STATES),
 )
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     selection = await JobSelection.load(client, arguments, covers_failed=arguments.state in (None, "failed"))
     found: list[tuple[str, pb.StoredMessage]] = []
     wanted = read_job_filter(arguments, job_state=arguments.state)
+    if arguments.by:
+        return await _count(selection, wanted, arguments)
     for queue, place in selection.list_scans(arguments.state):
         with selection.noting(place):
             left, is_failed = arguments.count + 1 - len(found), place != queue.name or arguments.state == "failed"
@@ -82,6 +92,15 @@ async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     none = f"no job matches{hint_at_name(arguments)}; finished ones are in `sybline jobs history`"
     data = {"jobs": [{"queue": queue, "tenant": each.group, **as_dict(each)} for queue, each in found]}
     return selection.report(data, format_table(without_empty_columns(rows)) if rows else [none])
+
+
+async def _count(selection: JobSelection, wanted: pb.MessageFilter, arguments: Namespace) -> CommandResult:
+    counts = Counts([field := _FIELDS[arguments.by]])
+    for _, place in selection.list_scans(arguments.state):
+        with selection.noting(place):
+            await selection.jobs.add_to(counts, place, wanted)
+    names = {field: arguments.by}
+    return selection.report(*tabulate_counts(counts, names, arguments.count, top_flag="--count", noun="job"))
 
 
 def _describe_job(queue: str, job: pb.StoredMessage, *, now_ms: int) -> dict[str, str]:
@@ -140,9 +159,9 @@ _declare("retry", "run failed jobs again", RETRY, ("failed",), "Retry them?")
 _declare("run-now", "end the wait of scheduled and retrying jobs", RUN_NOW, ("scheduled", "retrying"), "Run them now?")
 _declare(
     "cancel",
-    "delete jobs that have not started, or with --state failed those that have failed",
+    "delete jobs that have not started; with --state also failed ones, or running ones, which it does not stop",
     CANCEL,
-    ("waiting", "scheduled", "retrying", "failed"),
+    JOB_STATES,
     "This cannot be undone. Cancel them?",
 )
 JOBS.command(

@@ -6,8 +6,9 @@ With a filter, they use only the methods that scan. An older member does not hav
 import sys
 import time
 from argparse import Namespace
+from collections.abc import Mapping
 from shlex import quote
-from typing import Final
+from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
@@ -106,14 +107,22 @@ async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
     word = "tenant" if "tenant" in arguments.by else "group"
     arguments.by = ["group" if each == "tenant" else each for each in arguments.by]
     counts = await _count_by(client, arguments)
+    data, lines = tabulate_counts(counts, {"group": word}, arguments.top, top_flag="--top", noun="message")
+    return CommandResult(data, "\n".join(lines))
+
+
+def tabulate_counts(
+    counts: Counts, names: Mapping[str, str], most: int, *, top_flag: str, noun: str
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the `most` frequent values of each field, as data and as tables. `names` renames fields."""
     lines, tallies = [], []
     for field, values in counts.values.items():
-        name = word if field == "group" else field
-        top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[: arguments.top]
+        name = names.get(field, field)
+        top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[:most]
         others, cut = values.total() - sum(messages for _, messages in top), counts.cut[field]
-        examples = counts.examples if name in _ERROR_GROUPS else {}
+        examples = counts.examples if field in _ERROR_GROUPS else {}
         shown = [
-            {"value": value, "messages": messages} | ({"example": examples[value]} if value in examples else {})
+            {"value": value, f"{noun}s": messages} | ({"example": examples[value]} if value in examples else {})
             for value, messages in top
         ]
         tallies.append({"by": name, "values": shown, "others": others, "cut": cut})
@@ -121,14 +130,13 @@ async def count(client: MemberClient, arguments: Namespace) -> CommandResult:
             continue
         rows = [(f"{messages:,}", value or "(none)", examples.get(value, "")) for value, messages in top]
         if others:
-            rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see --top)", ""))
+            rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see {top_flag})", ""))
         if cut:
             rows.append((f"{cut:,}", "(cut: too many or too long values, so the counts above are lower bounds)", ""))
-        heads = ("MESSAGES", name if ":" in name else name.upper().replace("_", " "), "EXAMPLE")
+        heads = (f"{noun.upper()}S", name if ":" in name else name.upper().replace("_", " "), "EXAMPLE")
         cells = [(*row[:2], format_body_preview(row[2].encode(), _EXAMPLE_CHARACTERS)) for row in (heads, *rows)]
         lines += [*format_table([row if examples else row[:2] for row in cells]), ""]
-    lines.append(format_count(counts.matched, "message"))
-    return CommandResult({"matched": counts.matched, "tallies": tallies}, "\n".join(lines))
+    return {"matched": counts.matched, "tallies": tallies}, [*lines, format_count(counts.matched, noun)]
 
 
 async def _count_by(client: MemberClient, arguments: Namespace) -> Counts:
