@@ -59,7 +59,7 @@ def send():
     for number in itertools.count():
         try:
             job.apply_async((number,), countdown=30 if number % 3 == 0 else None, retry=False)
-        except Exception:
+        except Exception:  # Whatever the error is, the job may or may not be stored.
             note("unconfirmed", number)
         else:
             note("confirmed", number)
@@ -93,7 +93,7 @@ class Application:
             )
         try:
             yield
-        except BaseException:
+        except BaseException:  # The log helps to explain any failure.
             print((self.directory / "log").read_text()[-3_000:], flush=True)
             raise
         finally:

@@ -58,7 +58,14 @@ def use_plugin(life: Life) -> None:
     _check_report(life, user)
     assert life.sybline(user, "consume", "parcels", "--count=1").strip() == BODY
     _run_at_once(life, user)
+    _cancel_job(life, user)
     life.sybline(user, "queues", "delete", "parcels", "--yes")
+
+
+def _cancel_job(life: Life, user: str) -> None:
+    life.sybline(user, "publish", "parcels", '{"actor_name": "ship", "message_id": "a1"}', "--tenant=acme")
+    assert re.search(r"^parcels +1 ", summary := life.sybline(user, "jobs"), re.MULTILINE), summary
+    assert "1 job cancelled" in life.sybline(user, "jobs", "cancel", "--tenant=acme", "--yes")
 
 
 def _check_report(life: Life, user: str) -> None:
