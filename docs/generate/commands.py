@@ -1,19 +1,23 @@
 """Describes the commands from their parsers. `--help` itself differs between terminals and versions of Python."""
 
 import argparse
+import re
 from collections import Counter
-from collections.abc import Iterator
-from typing import TypeAlias
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeAlias
 
 from docs.generate.markdown import escape, format_table, to_anchor
 from sybline.cli.main import build_parser
+from sybline.queue_options import FIELDS
 
 _Row: TypeAlias = tuple[str, str]  # an argument and its meaning
 _Group: TypeAlias = tuple[str, str, tuple[_Row, ...]]  # a title, a description and arguments
+_COMMON_USES: Final = 7  # A flag that so many commands have with the same meaning is described once.
+_OPTIONS: Final = {each.flags[0]: each.help for each in FIELDS}  # They have a page of their own.
 
 
 def describe_commands() -> Iterator[str]:
-    """Yield each command with its arguments. A group of flags that several commands have stands once, at the end."""
+    """Yield each command with its arguments. Common flags, and groups that several commands have, stand at the end."""
     parsers = list(_walk(build_parser()))
     uses = Counter(group for parser in parsers for group in _list_groups(parser) if group[0])
     headings: dict[_Group, str] = {}  # of the shared groups
@@ -21,12 +25,32 @@ def describe_commands() -> Iterator[str]:
         for group in _list_groups(parser):
             if uses[group] > 1:
                 headings.setdefault(group, f"Flags for {group[0]}, as in {parser.prog}")
+    common = _find_common_flags(row for parser in parsers for row in _list_rows(parser, headings))
     for parser in parsers:
         yield f"{'#' * max(2, len(parser.prog.split()))} {parser.prog}"
-        yield from _describe(parser, headings)
+        yield from _describe(parser, common, headings)
+    yield "## Common flags"
+    yield format_table(("argument", "meaning"), common)
     for (_, description, rows), heading in headings.items():
         yield f"## {heading}"
         yield from filter(None, (escape(description), format_table(("argument", "meaning"), rows)))
+
+
+def _find_common_flags(rows: Iterable[_Row]) -> list[_Row]:
+    """Return the optional flags that many commands have. Of several meanings of one name, the most frequent counts."""
+    common: dict[str, _Row] = {}
+    for row, uses in Counter(row for row in rows if re.fullmatch("`-.*`", row[0])).most_common():
+        if uses >= _COMMON_USES:
+            common.setdefault(_name_flag(row), row)
+    return sorted(common.values())
+
+
+def _name_flag(row: _Row) -> str:
+    return re.split("[ ,`]", row[0])[1]
+
+
+def _is_queue_option(row: _Row) -> bool:
+    return row[1].rpartition(" (default: ")[0] == _OPTIONS.get(_name_flag(row))
 
 
 def _walk(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
@@ -37,17 +61,28 @@ def _walk(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
                 yield from _walk(command)
 
 
-def _describe(parser: argparse.ArgumentParser, headings: dict[_Group, str]) -> Iterator[str]:
-    groups = _list_groups(parser)
-    own = [group for group in groups if group not in headings]
-    links = [f"[{group[0]}](#{to_anchor(headings[group])})" for group in groups if group in headings]
-    yield from (escape(text) for text in (parser.description, *(text for _, text, _ in own)) if text)
-    if own:
-        yield format_table(("argument", "meaning"), (row for *_, rows in own for row in rows))
+def _describe(parser: argparse.ArgumentParser, common: list[_Row], headings: dict[_Group, str]) -> Iterator[str]:
+    groups, rows = _list_groups(parser), _list_rows(parser, headings)
+    texts = (parser.description, *(group[1] for group in groups if group not in headings))
+    yield from (escape(text) for text in texts if text)
+    options = [row for row in rows if _is_queue_option(row)]
+    if own := [row for row in rows if row not in common and row not in options]:
+        yield format_table(("argument", "meaning"), own)
+    if options:
+        is_change = all(meaning.endswith("(default: unchanged)") for _, meaning in options)
+        remark = ", and an omitted one changes nothing" if is_change else ""
+        yield f"These flags set [queue options](queue-options.md){remark}: {'; '.join(flag for flag, _ in options)}."
+    links = [f"[`{_name_flag(row)}`](#common-flags)" for row in rows if row in common]
+    links += [f"[{group[0]}](#{to_anchor(headings[group])})" for group in groups if group in headings]
     if links:
         yield f"Further flags: {', '.join(links)}."
     if parser.epilog:
         yield f"```text\n{parser.epilog.rstrip()}\n```"
+
+
+def _list_rows(parser: argparse.ArgumentParser, headings: dict[_Group, str]) -> list[_Row]:
+    """Return a command's arguments, without those of the shared groups."""
+    return [row for group in _list_groups(parser) if group not in headings for row in group[2]]
 
 
 def _list_groups(parser: argparse.ArgumentParser) -> list[_Group]:

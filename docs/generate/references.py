@@ -9,6 +9,7 @@ from typing import Any, Final
 import yaml
 
 from docs.generate.commands import describe_commands
+from docs.generate.crds import describe_cluster, describe_resources
 from docs.generate.markdown import DOCS, Link, format_table, read_title
 from docs.generate.methods import describe_methods, describe_short_routes
 from docs.generate.permission_table import list_rows
@@ -19,8 +20,6 @@ from sybline.queue_options import FIELDS, Duration, Limit, Number, OneOf, QueueF
 from sybline.state_machine.accounts.roles import built_in_roles
 from sybline.state_machine.permissions import actions
 from sybline_operator.metrics import Metrics
-from sybline_operator.names import KIND
-from sybline_operator.resource.definitions import build_crds
 
 ROOT: Final = DOCS.parent
 _LIMITS: Final = (
@@ -185,31 +184,6 @@ def _with_unit(name: str, value: int) -> str:
     return f"{value // size:,} {unit}"
 
 
-def _crd() -> Iterator[str]:
-    [version] = build_crds()[KIND]["spec"]["versions"]
-    for part in ("spec", "status"):
-        yield f"## {part}"
-        schema = version["schema"]["openAPIV3Schema"]["properties"][part]
-        yield format_table(("field", "type", "default", "meaning"), _fields(schema, ""))
-
-
-def _resources() -> Iterator[str]:
-    for crd in (each["spec"] for kind, each in build_crds().items() if kind != KIND):
-        for part in ("spec", "status"):
-            yield f"## {crd['names']['kind']} {part}"
-            schema = crd["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part]
-            yield format_table(("field", "type", "default", "meaning"), _fields(schema, ""))
-
-
-def _fields(schema: dict[str, Any], prefix: str) -> Iterator[tuple[str, ...]]:
-    for name, field in schema.get("properties", {}).items():
-        kind = ", ".join(f"`{value}`" for value in field.get("enum", ())) or field.get("type", "integer or string")
-        default = yaml.safe_dump(field["default"]).removesuffix("...\n").strip() if "default" in field else "{}"
-        yield f"`{prefix}{name}`", kind, "" if default == "{}" else f"`{default}`", field.get("description", "")
-        yield from _fields(field, f"{prefix}{name}.")
-        yield from _fields(field.get("items", {}), f"{prefix}{name}[].")
-
-
 def _actions() -> Iterator[str]:
     scopes = {
         **dict.fromkeys(actions.Action, "a virtual host"),
@@ -252,7 +226,7 @@ REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "metrics": _metrics,
     "limits": _limits,
     "queue-options": _queue_options,
-    "crd": _crd,
-    "resources": _resources,
+    "crd": describe_cluster,
+    "resources": describe_resources,
     "decisions": _decisions,
 }
