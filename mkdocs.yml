@@ -1,5 +1,5 @@
 site_name: Sybline
-site_description: A replicated message broker for Kubernetes
+site_description: Sybline is a replicated message broker for background jobs.
 site_dir: build/site
 strict: true
 use_directory_urls: false  # so that the site also opens from the file system
@@ -8,14 +8,8 @@ exclude_docs: |
   hooks/
   examples/**/node_modules/
   examples/**/target/
-# Beside the ADRs, the pages that have moved (docs/generate/redirects.yaml).
 not_in_nav: |
   adr/*
-  job-figures.md
-  job-page.md
-  operations/damaged-log.md
-  operations/state-checks.md
-  reference/group-limits.md
 validation:
   omitted_files: warn
   anchors: warn
@@ -30,6 +24,7 @@ hooks:
   - docs/hooks/redirects.py
   - docs/hooks/repository_links.py
 plugins:
+  - meta  # The files `.meta.yml` rank the pages of their folders lower in a search.
   - search
   - mkdocstrings:
       handlers:
@@ -50,82 +45,36 @@ markdown_extensions:
   - toc: {permalink: true, slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}}
 nav:
   - Start:
-      - index.md
-      - getting-started.md
+      - Getting started: index.md
       - tutorials/worker.md
       - docker.md
       - comparison.md
       - stability.md
-  - Background jobs:
-      - Start:
+  - Jobs:
+      - Set up:
           - celery.md
           - celery-from-redis.md
           - jobs.md
+          - celery-removal.md
       - Write tasks:
           - tutorials/celery.md
           - flow-control.md
           - unique-jobs.md
           - periodic-jobs.md
           - celery-batches.md
-      - Test:
           - testing.md
       - Deploy:
           - production.md
           - long-jobs.md
           - autoscaling.md
-      - Be on call:
-          - on-call.md
+      - When jobs fail:
           - finding-jobs.md
           - job-history.md
-          - retries.md
           - dead-letters.md
-      - Leave again:
-          - celery-removal.md
-  - Queues and messages:
-      - queues.md
-      - publishing.md
-      - routing.md
-      - consuming.md
-      - streams.md
-      - ttl.md
-      - delayed-messages.md
-      - overflow.md
-      - priorities.md
-      - ordering.md
-      - temporary-queues.md
-      - request-reply.md
-  - Clients:
-      - clients.md
-      - tracing.md
-      - amqp.md
-      - clients/go.md
-      - clients/java.md
-      - clients/node.md
-      - clients/streaming.md
-      - rest.md
-      - clients/migration.md
-  - Administration:
-      - administration.md
-      - console.md
-      - security.md
-      - login.md
-      - identity-providers.md
-      - permissions.md
-      - virtual-hosts.md
-      - policies.md
-      - tls.md
-      - configuration.md
-      - sizing.md
-  - From RabbitMQ:
-      - rabbitmq-migration.md
-      - rabbitmq-import.md
-      - moving-messages.md
-      - rabbitmq-tools.md
-  - Operations:
-      - Kubernetes:
+  - Operate:
+      - operations/README.md
+      - Install:
           - tutorials/kubernetes.md
-          - operations/README.md
-          - operations/install.md
           - kubernetes.md
           - kubernetes-resources.md
           - kubectl-plugin.md
@@ -133,10 +82,21 @@ nav:
           - operations/operator.md
           - operations/uninstall.md
           - operations/without-kubernetes.md
+          - configuration.md
+          - sizing.md
+      - Administer:
+          - administration.md
+          - console.md
+          - security.md
+          - login.md
+          - permissions.md
+          - virtual-hosts.md
+          - policies.md
+          - tls.md
       - Find a problem:
+          - on-call.md
           - operations/monitoring.md
           - operations/troubleshooting.md
-          - operations/queues.md
           - operations/clocks.md
       - Change a cluster:
           - operations/upgrade.md
@@ -155,17 +115,42 @@ nav:
           - operations/move.md
           - operations/lost-access.md
           - operations/disk-snapshots.md
+  - Messaging:
+      - Queues and messages:
+          - queues.md
+          - publishing.md
+          - routing.md
+          - consuming.md
+          - streams.md
+          - delayed-messages.md
+          - ordering.md
+          - request-reply.md
+      - Clients:
+          - clients.md
+          - tracing.md
+          - amqp.md
+          - clients/go.md
+          - clients/java.md
+          - clients/node.md
+          - clients/streaming.md
+          - clients/calls.md
+          - rest.md
+      - Migration:
+          - rabbitmq-migration.md
+          - rabbitmq-import.md
+          - moving-messages.md
+          - rabbitmq-tools.md
+          - operations/rabbitmq-metrics.md
+          - clients/migration.md
   - Reference:
       - Interfaces:
           - reference/python.md
           - reference/commands.md
           - reference/api.md
-          - clients/calls.md
           - management-api.md
           - reference/queue-options.md
           - reference/settings.md
           - reference/metrics.md
-          - operations/rabbitmq-metrics.md
           - reference/crd.md
           - reference/resources.md
       - Exact rules:
@@ -197,36 +182,37 @@ nav:
       - Figures and names:
           - reference/limits.md
           - performance.md
-          - operations/earlier-releases.md
           - reference/original.md
           - aliases.md
           - glossary.md
-  - Internals:
+      - Releases:
+          - operations/earlier-releases.md
+          - releases/0.11.0.md
+          - releases/0.10.0.md
+          - releases/0.9.0.md
+          - releases/0.8.0.md
+          - releases/0.7.0.md
+          - releases/0.6.0.md
+          - releases/0.5.0.md
+          - releases/0.4.0.md
+          - releases/0.3.0.md
+          - releases/0.2.0.md
+          - releases/0.1.0.md
+  - Contribute:
       - internals/terms.md
-      - internals/replication.md
-      - internals/membership.md
-      - internals/storage.md
-      - internals/state-machine.md
-      - internals/access.md
-      - internals/rules.md
-      - internals/wire.md
-      - internals/faults.md
-      - internals/testing.md
-      - internals/timers.md
-      - internals/benchmarks.md
-      - internals/mutations.md
       - internals/how-to-add.md
+      - internals/testing.md
+      - internals/benchmarks.md
       - internals/releasing.md
+      - Internals:
+          - internals/replication.md
+          - internals/membership.md
+          - internals/storage.md
+          - internals/state-machine.md
+          - internals/access.md
+          - internals/rules.md
+          - internals/wire.md
+          - internals/faults.md
+          - internals/timers.md
+          - internals/mutations.md
       - Decisions: adr/0000-how-we-decide.md
-  - Releases:
-      - releases/0.11.0.md
-      - releases/0.10.0.md
-      - releases/0.9.0.md
-      - releases/0.8.0.md
-      - releases/0.7.0.md
-      - releases/0.6.0.md
-      - releases/0.5.0.md
-      - releases/0.4.0.md
-      - releases/0.3.0.md
-      - releases/0.2.0.md
-      - releases/0.1.0.md

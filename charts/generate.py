@@ -37,8 +37,8 @@ _VERSIONED: Final = (
     "charts/*/values.yaml",
     "compose.yaml",
     "docs/docker.md",
+    "docs/kubernetes.md",
     "docs/tutorials/kubernetes.md",
-    "docs/**/install.md",
     "examples/**/*.yaml",
     "examples/*/Dockerfile",
 )

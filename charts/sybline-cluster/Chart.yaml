@@ -1,6 +1,6 @@
 apiVersion: v2
 name: sybline-cluster
-description: One SyblineCluster, for the operator of the chart sybline-operator
+description: Sybline is a replicated message broker for background jobs. This chart creates one cluster, for the operator of the chart sybline-operator.
 type: application
 version: 0.10.0
 appVersion: 0.10.0

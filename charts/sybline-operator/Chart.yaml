@@ -1,6 +1,6 @@
 apiVersion: v2
 name: sybline-operator
-description: Turns SyblineCluster resources into replicated message brokers
+description: Sybline is a replicated message broker for background jobs. This chart installs its operator.
 type: application
 version: 0.10.0
 appVersion: 0.10.0

@@ -18,8 +18,8 @@ def list_stale_pages() -> dict[Path, str]:
     """Return the pages whose generated parts are not current, each with the text that it must have."""
     redirects = read_redirects()
     stale = {}
-    for page in sorted({*DOCS.glob("*.md"), *DOCS.glob("*/*.md"), *redirects}):
-        present = page.read_text(encoding="utf-8") if page.exists() else ""
+    for page in sorted({*DOCS.glob("*.md"), *DOCS.glob("*/*.md")}):
+        present = page.read_text(encoding="utf-8")
         if (wanted := _generate(page, present, redirects.get(page, {}))) != present:
             stale[page] = wanted
     return stale

@@ -1,6 +1,8 @@
 # Sections and pages of earlier releases that have moved. Installed programs, alerts and bookmarks link to them.
 # Under each page are its former anchors, with their targets below docs/. "" means that the whole page has moved.
 # A page must link to each of its targets, and gets the former anchor at that link. Run `make references` after a change.
+# A page that has moved is only a redirect on the site. But programs and alerts name files of the repository, so if a
+# release names the page, keep its file: `make references` fills it with links to the targets.
 
 administration.md:
   entries: reference/definitions.md#entries
@@ -38,7 +40,24 @@ console.md:
 consuming.md:
   long-jobs-through-restarts: long-jobs.md
 getting-started.md:
-  next-steps: index.md
+  "": index.md
+  start-a-cluster: index.md#start-a-cluster
+  publish-and-consume-from-a-shell: index.md#publish-and-consume-from-a-shell
+  publish-and-consume-from-python: index.md#publish-and-consume-from-python
+  open-the-console: index.md#open-the-console
+  running-the-examples: index.md#running-the-examples
+  next-steps: index.md#next-steps
+identity-providers.md:
+  "": login.md#keycloak
+  keycloak: login.md#keycloak
+  other-providers: login.md#other-providers
+  when-a-sign-on-fails: login.md#when-a-sign-on-fails
+index.md:
+  running-background-jobs: index.md#next-steps
+  coming-from-rabbitmq: index.md#next-steps
+  starting-with-python: index.md#next-steps
+  running-on-kubernetes: index.md#next-steps
+  all-topics: index.md#next-steps
 job-figures.md:
   "": job-history.md#figures
   job-figures: job-history.md#figures
@@ -57,11 +76,18 @@ kubernetes-resources.md:
   conditions: reference/operator.md#conditions
 kubernetes.md:
   labels-and-annotations: reference/clusters.md#labels
+  common-tasks: operations/README.md
 login.md:
   login-rate: performance.md#login-rate
   rules: reference/login.md#validation-of-tokens
+methods.md:
+  "": reference/api.md#methods
 moving-messages.md:
   when-a-queue-moves: reference/move.md#when-a-queue-moves
+moving.md:
+  "": clients/migration.md#from-the-original-sybline
+names.md:
+  "": glossary.md
 on-call.md:
   a-queue-has-no-consumer: on-call.md#a-queue-has-no-worker
 operations/backup.md:
@@ -85,8 +111,24 @@ operations/earlier-releases.md:
   features-of-each-release: operations/upgrade.md#mixed-releases
 operations/failover.md:
   how-long-planned-changes-take: operations/upgrade.md
+operations/install.md:
+  "": kubernetes.md#install-the-operator
+  the-operator: kubernetes.md#install-the-operator
+  a-cluster: kubernetes.md#create-a-cluster
+  external-clients: kubernetes.md#external-clients
+  rest: kubernetes.md#rest
+  egress: kubernetes.md#egress
 operations/operator.md:
   alerts: operations/monitoring.md#alerts
+operations/queues.md:
+  "": on-call.md#queue-trouble
+  a-consumer-gets-nothing: on-call.md#a-consumer-gets-nothing
+  a-queue-is-full: on-call.md#a-queue-is-full
+  a-queue-has-many-unique-keys: on-call.md#a-queue-has-many-unique-keys
+  a-queue-rejects-publishes: on-call.md#a-queue-rejects-publishes
+  messages-were-deleted: on-call.md#messages-were-deleted
+  a-message-stays-unacked: on-call.md#a-job-hangs
+  listing-consumers-and-connections: reference/delivery.md#listing-consumers
 operations/redis.md:
   tls: reference/login.md#sessions-in-redis
 operations/state-checks.md:
@@ -97,9 +139,16 @@ operations/state-checks.md:
   where-damage-and-repairs-show: operations/damaged-data.md
 operations/storage.md:
   a-damaged-file: operations/damaged-data.md
+overflow.md:
+  "": queues.md#overflow
+  skip: queues.md#overflow
+  drop-the-oldest: queues.md#overflow
+  unacked-messages: queues.md#overflow
 permissions.md:
   what-each-operation-needs: reference/permissions.md#what-each-operation-needs
   actions: reference/permissions.md#actions
+priorities.md:
+  "": queues.md#priorities
 queues.md:
   which-value-applies: reference/queues.md#which-value-applies
   durations-and-names: reference/queues.md#durations-and-names
@@ -118,6 +167,8 @@ reference/flow-control.md:
   unacked-messages: flow-control.md#unacked-messages
 reference/group-limits.md:
   "": reference/flow-control.md#limits-for-groups
+reference/schedules.md:
+  beside-release-080: operations/earlier-releases.md#schedulers-beside-release-080
 reference/settings.md:
   ports-of-development-clusters: reference/commands.md#sybline-dev
 rest.md:
@@ -131,6 +182,11 @@ rest.md:
   messaging: reference/api.md#messaging
   messages: reference/api.md#messages
   reference: reference/api.md
+retries.md:
+  "": dead-letters.md#retries-and-backoff
+  exponential-backoff: dead-letters.md#exponential-backoff
+  the-delay-of-a-nack: dead-letters.md#the-delay-of-a-nack
+  celery: dead-letters.md#celery
 routing.md:
   cc-and-bcc: reference/routing.md#cc-and-bcc
   limits: reference/routing.md#limits
@@ -139,15 +195,22 @@ security.md:
 sizing.md:
   connections: reference/limits.md#connections
   large-messages: reference/limits.md#large-messages
+stability.md:
+  breaks-in-090: operations/earlier-releases.md#breaks-in-090
+  breaks-in-0100: operations/earlier-releases.md#breaks-in-0100
 streams.md:
   size: performance.md#size
   speed: performance.md#speed
   size-and-speed: performance.md#streams
+temporary-queues.md:
+  "": queues.md#temporary-queues
 tls.md:
   verification: reference/tls.md#verification
 tracing.md:
   spans: reference/tracing.md#spans
   rules: reference/tracing.md#headers
+ttl.md:
+  "": queues.md#message-ttl
 tutorials/kubernetes.md:
   7-clean-up: tutorials/kubernetes.md#8-clean-up
 unique-jobs.md:

@@ -13,7 +13,6 @@ from docs.generate.crds import describe_cluster, describe_resources
 from docs.generate.markdown import DOCS, Link, format_table, read_title
 from docs.generate.methods import describe_methods, describe_short_routes
 from docs.generate.permission_table import list_rows
-from docs.generate.redirects import read_redirects
 from sybline import limits
 from sybline.config.keys import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, OneOf, QueueField
@@ -207,8 +206,7 @@ def _permissions() -> Iterator[str]:
 
 
 def _decisions() -> Iterator[str]:
-    pages = sorted({*(DOCS / "adr").glob("*.md")} - read_redirects().keys())
-    records = (path for path in pages if not path.name.startswith("0000"))
+    records = (path for path in sorted((DOCS / "adr").glob("*.md")) if not path.name.startswith("0000"))
     yield "\n".join(f"- [{path.name[:4]}]({path.name}): {read_title(path).partition(': ')[2]}" for path in records)
 
 

@@ -202,9 +202,8 @@ def test_image_tag_depends_only_on_the_image_inputs(tmp_path: Path) -> None:
 
 def test_manifest_is_installed_and_removed_by_the_documented_commands() -> None:
     apply, delete = manifest_commands()
-    operations = ROOT / "docs/operations"
-    assert apply.replace("operator/", "dist/") in (operations / "install.md").read_text()
-    assert f"`{delete}`" in (operations / "uninstall.md").read_text()
+    assert apply.replace("operator/", "dist/") in (ROOT / "docs/kubernetes.md").read_text()
+    assert f"`{delete}`" in (ROOT / "docs/operations/uninstall.md").read_text()
     assert " -l " in delete, "without a selector every cluster would go"
 
 

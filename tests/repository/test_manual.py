@@ -1,17 +1,21 @@
 """The manual is complete. tests/integration/manual/test_reading_order.py runs its examples."""
 
 import re
+import tomllib
 from pathlib import Path
 
 import pytest
+import yaml
 
+import sybline
 from docs.generate.markdown import DOCS, list_headings
 from docs.generate.pages import list_stale_pages
 from docs.generate.permission_table import list_rows
 from docs.generate.redirects import read_redirects
+from sybline.cli.main import build_parser
 from sybline.state_machine.permissions.actions import OPERATIONS, Action
 from tests.support import releases
-from tests.support.repository import tracked
+from tests.support.repository import ROOT, tracked
 
 
 def test_every_permission_action_is_documented() -> None:
@@ -26,12 +30,54 @@ def test_generated_permission_table_matches_rabbitmq_docs() -> None:
     assert all(map(any, rows.values()))
 
 
-def list_anchors(page: Path) -> set[str]:
-    """Return the fragments that a link to a page can have, or nothing if the page is missing. "" is its top."""
-    if not page.exists():
-        return set()
-    text = page.read_text(encoding="utf-8")
+def list_anchors(text: str) -> set[str]:
+    """Return the fragments that a link to a page can have. "" is its top."""
     return {"", *list_headings(text), *re.findall(r'<a id="(.*?)">', text)}
+
+
+def list_links(docs: Path) -> set[tuple[str, str]]:
+    """Return each page with each anchor that works in the repository."""
+    pages = {str(page.relative_to(docs)): page.read_text(encoding="utf-8") for page in docs.rglob("*.md")}
+    return {(page, anchor) for page, text in pages.items() for anchor in list_anchors(text)}
+
+
+def list_site_links(docs: Path) -> set[tuple[str, str]]:
+    """Return the same for the site, which also has the pages that are only redirects."""
+    table = docs / "generate/redirects.yaml"
+    redirects = yaml.safe_load(table.read_text(encoding="utf-8")) if table.exists() else {}
+    return list_links(docs) | {(page, anchor) for page, targets in redirects.items() for anchor in targets}
+
+
+def list_named_links(root: Path) -> set[tuple[str, str]]:
+    """Return the links in the error texts, help texts, alerts, charts and examples of a tree."""
+    patterns = ("broker/**/*.py", "operator/**/*.py", "charts/**/*.yaml", "examples/**/*.yaml")
+    texts = (path.read_text(encoding="utf-8") for pattern in patterns for path in root.glob(pattern))
+    return {link for text in texts for link in re.findall(r"\bdocs/([\w/.-]+\.md)#?([\w-]*)", text)}
+
+
+def test_readme_site_help_package_and_charts_begin_with_one_sentence() -> None:
+    def read(name: str) -> str:
+        return (ROOT / name).read_text(encoding="utf-8")
+
+    openings = {
+        **{name: read(name).split("\n\n")[1] for name in ("README.md", "docs/index.md")},
+        **{str(chart): yaml.safe_load(chart.read_text())["description"] for chart in tracked("charts/*/Chart.yaml")},
+        "site": read("mkdocs.yml").partition("site_description: ")[2],
+        "--help": build_parser(is_lazy=True).description,
+        "package": tomllib.loads(read("pyproject.toml"))["project"]["description"],
+        "module": sybline.__doc__,
+    }
+    sentences = {name: text.partition(".")[0] for name, text in openings.items()}
+    assert len(set(sentences.values())) == 1, sentences
+
+
+def test_first_page_has_the_celery_example_of_the_readme() -> None:
+    """test_readme.py runs these blocks and commands."""
+    readme, first = ((ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/index.md"))
+    section = first.partition("## Run Celery tasks\n")[2].partition("\n## ")[0]
+    blocks, commands = re.findall(r"```\w.*\n([^`]*)```", section), re.findall(r"`sybline .*?`", section)
+    assert (len(blocks), len(commands)) == (2, 2)
+    assert [each for each in (*blocks, *commands) if each not in readme] == []
 
 
 def test_generated_parts_of_the_manual_are_current() -> None:
@@ -40,7 +86,14 @@ def test_generated_parts_of_the_manual_are_current() -> None:
 
 def test_no_redirect_hides_a_section() -> None:
     for page, targets in read_redirects().items():
-        assert targets.keys() & list_headings(page.read_text(encoding="utf-8")).keys() == set(), page
+        if "" not in targets:
+            assert targets.keys() & list_headings(page.read_text(encoding="utf-8")).keys() == set(), page
+
+
+def test_every_redirect_leads_to_a_section() -> None:
+    targets = {target.partition("#")[::2] for targets in read_redirects().values() for target in targets.values()}
+    redirected = {(str(page.relative_to(DOCS)), old) for page, targets in read_redirects().items() for old in targets}
+    assert targets - (list_links(DOCS) - redirected) == set()
 
 
 def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
@@ -57,25 +110,20 @@ def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
 
 
 @pytest.mark.slow
-def test_links_into_the_manual_of_the_last_release_still_work() -> None:
-    """Installed programs and alerts have such links. A moved section needs a line in docs/generate/redirects.yaml."""
-    released = releases.installed(releases.LATEST).source / "docs"
-    pages = [page.relative_to(released) for page in released.rglob("*.md")]
-    lost = [
-        f"{page}#{anchor}"
-        for page in pages
-        if page.parts[0] not in ("adr", "internals")
-        for anchor in list_anchors(released / page) - list_anchors(DOCS / page)
-    ]
-    assert pages != []
-    assert sorted(lost) == []
+@pytest.mark.parametrize("version", range(2, releases.LATEST_VERSION + 1))
+def test_links_into_the_manual_of_a_release_still_work(version: int) -> None:
+    """A moved section needs a line in docs/generate/redirects.yaml, and a page that a program names needs its file."""
+    source = releases.installed(releases.BY_STATE_VERSION[version]).source
+    released = {link for link in list_site_links(source / "docs") if not link[0].startswith(("adr/", "internals/"))}
+    if version < 6:  # The redirects began with 0.6.0, so a link to an older section may open the top of its page.
+        released = {(page, "") for page, _ in released}
+    assert len(released) > 10
+    assert sorted(released - list_site_links(DOCS)) == []
+    assert sorted(list_named_links(source) - list_links(DOCS)) == []
 
 
-def test_error_texts_alerts_and_examples_name_sections_that_exist() -> None:
-    named = {
-        link
-        for path in tracked("broker/*.py", "operator/*.py", "charts/*.yaml", "examples/*.yaml")
-        for link in re.findall(r"\bdocs/([\w/.-]+\.md)#?([\w-]*)", path.read_text(encoding="utf-8"))
-    }
+def test_error_texts_alerts_and_examples_name_sections_and_not_redirects() -> None:
+    named = list_named_links(ROOT)
     assert any(anchor for _, anchor in named)
-    assert sorted((page, anchor) for page, anchor in named if anchor not in list_anchors(DOCS / page)) == []
+    assert sorted(named - list_links(DOCS)) == []
+    assert sorted((page, anchor) for page, anchor in named if anchor in read_redirects().get(DOCS / page, ())) == []

@@ -1,4 +1,4 @@
-"""Sybline: a replicated message broker, and its Python client.
+"""Sybline is a replicated message broker for background jobs. This is its Python client.
 
     async with sybline.connect("sybline://shop:password@localhost:2221") as broker:
         await broker.publish("orders", b"hello")

@@ -158,21 +158,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
-          runbook_url: docs/operations/queues.md#a-queue-is-full
+          runbook_url: docs/on-call.md#a-queue-is-full
       - alert: SyblineQueueAlmostFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
-          runbook_url: docs/operations/queues.md#a-queue-is-full
+          runbook_url: docs/on-call.md#a-queue-is-full
       - alert: SyblineUniqueKeysAlmostFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_unique_keys_fill_ratio) >= 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above"
-          runbook_url: docs/operations/queues.md#a-queue-has-many-unique-keys
+          runbook_url: docs/on-call.md#a-queue-has-many-unique-keys
       - alert: SyblineScheduleOverdue
         expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_overdue_seconds) > 0
         for: 5m
@@ -198,7 +198,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
-          runbook_url: docs/operations/queues.md#a-queue-rejects-publishes
+          runbook_url: docs/on-call.md#a-queue-rejects-publishes
       # increase() misses a failure before the first scrape of a new queue, so the second part looks for series that
       # are new although their cluster was already scraped.
       - alert: SyblineJobsFailing
@@ -258,13 +258,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A job of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been running for minutes, and its worker may hang: see sybline jobs list --state running"
-          runbook_url: docs/operations/queues.md#a-message-stays-unacked
+          runbook_url: docs/on-call.md#a-job-hangs
       - alert: SyblineConsumerNearTimeout
         expr: sum by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_consumers_near_timeout) > 0
         labels: {severity: warning}
         annotations:
           summary: "A worker of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is about to lose a running job to its consumer timeout"
-          runbook_url: docs/operations/queues.md#a-message-stays-unacked
+          runbook_url: docs/on-call.md#a-job-hangs
       - alert: SyblineQueuePaused
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_held{by="paused"}) > 0
         for: 1h
@@ -284,13 +284,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}"
-          runbook_url: docs/operations/queues.md#messages-were-deleted
+          runbook_url: docs/on-call.md#messages-were-deleted
       - alert: SyblineMessagesDropped
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
-          runbook_url: docs/operations/queues.md#messages-were-deleted
+          runbook_url: docs/on-call.md#messages-were-deleted
       - alert: SyblineDeadLettersAlmostFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow="drop_oldest", queue=~".+-dlq"}) >= 0.8
         labels: {severity: warning}

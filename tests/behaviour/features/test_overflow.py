@@ -1,4 +1,4 @@
-"""The rules of docs/overflow.md."""
+"""The rules of "Overflow" in docs/queues.md."""
 
 import pytest
 

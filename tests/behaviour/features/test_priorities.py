@@ -1,4 +1,4 @@
-"""The rules of docs/priorities.md."""
+"""The rules of "Priorities" in docs/queues.md."""
 
 from sybline import Broker
 from tests.support.examples import drain, receive, take

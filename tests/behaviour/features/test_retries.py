@@ -1,4 +1,4 @@
-"""The rules of docs/retries.md."""
+"""The rules of "Retries and backoff" in docs/dead-letters.md."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""The rules of docs/temporary-queues.md."""
+"""The rules of "Temporary queues" in docs/queues.md."""
 
 import pytest
 

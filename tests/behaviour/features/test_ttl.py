@@ -1,4 +1,4 @@
-"""The rules of docs/ttl.md."""
+"""The rules of "Message TTL" in docs/queues.md."""
 
 import pytest
 

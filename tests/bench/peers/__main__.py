@@ -209,7 +209,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
         rows += list(filter(None, map(network_disk.move_row, rows)))
         results = page.merge(arguments.results, run.results) if arguments.results else run.results
-        say(f"`{command}`\n\n{page.MEASURED_ON}{where} {network_disk.REMARK if is_slow else ''}\n")
+        say(f"`{command}`\n\nMeasured on {where} {network_disk.REMARK if is_slow else ''}\n")
         table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")

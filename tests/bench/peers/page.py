@@ -1,6 +1,7 @@
 """Keeps the results of several commands in a file, and writes their tables into the docs."""
 
 import json
+import os
 import re
 from collections.abc import Sequence
 from dataclasses import astuple
@@ -14,9 +15,11 @@ from tests.bench.peers.scenarios import PYTHON
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
-MEASURED_ON = "Measured on "  # begins the line below a table that names the machine
+MEASURED_IN = "Measured in "  # begins the line below a table that names its run
+MAIN_PAGE = "docs/performance.md"
+_RUNS = r"^(\| Run \| Machine \|\n.*\n)((?:\|.*\n)*)"
 SUMMARY = "Performance"
-PAGES = {  # of the tables that are not in docs/performance.md
+PAGES = {  # of the tables that are not on the main page
     SUMMARY: "README.md",
     CAPACITY: "docs/sizing.md",
     CONNECTIONS: "docs/sizing.md",
@@ -48,13 +51,17 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
     summary = _summarise(rows, shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
+    runs = _read_runs(root)
     for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
         has_ours = "ours" in kinds or ("amqp" in kinds and name in _OVER_AMQP)
         if has_ours and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
             is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE)
             where = f"{machine} {network_disk.REMARK}" if is_slow else machine
-            _update(root / PAGES.get(name, "docs/performance.md"), name, rows, shown, where)
+            path = root / PAGES.get(name, MAIN_PAGE)
+            run = runs.setdefault(where, max(runs.values(), default=0) + 1)
+            _update(path, name, rows, shown, f"[run {run}]({_link_runs(root, path)}).")
+    _write_runs(root, runs)
     if (cores := break_even_cores(shown)) is not None:
         _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
 
@@ -84,12 +91,29 @@ def break_even_cores(results: Results) -> float | None:
     return ceiling * cost_us / 1e6 / MEMBERS if ceiling and cost_us else None
 
 
-def _update(path: Path, name: str, rows: Sequence[Row], results: Results, machine: str) -> None:
-    """Replace the first table under a heading, and the line that names its machine."""
+def _update(path: Path, name: str, rows: Sequence[Row], results: Results, run: str) -> None:
+    """Replace the first table under a heading, and the line that names its run."""
     lines: list[str] = []
     table.write(Report(lines.append), table.columns_of(name, results), [r for r in rows if r.table == name], results)
-    pattern = rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+\n{MEASURED_ON}.*"
-    _replace(path, pattern, "\n".join([*lines, "", MEASURED_ON + machine]))
+    pattern = rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+\n{MEASURED_IN}.*"
+    _replace(path, pattern, "\n".join([*lines, "", MEASURED_IN + run]))
+
+
+def _link_runs(root: Path, page: Path) -> str:
+    return "#runs" if page == root / MAIN_PAGE else f"{os.path.relpath(root / MAIN_PAGE, page.parent)}#runs"
+
+
+def _read_runs(root: Path) -> dict[str, int]:
+    """Return the number of each run, by the description of its machine."""
+    tables = re.findall(_RUNS, (root / MAIN_PAGE).read_text(), re.MULTILINE)
+    return {machine: int(run) for _, rows in tables for run, machine in re.findall(r"\| (\d+) \| (.*) \|", rows)}
+
+
+def _write_runs(root: Path, runs: dict[str, int]) -> None:
+    """Describe each run that a table still names."""
+    pages = "".join((root / page).read_text() for page in {MAIN_PAGE, *PAGES.values()})
+    rows = (f"| {run} | {machine} |\n" for machine, run in runs.items() if f"[run {run}]" in pages)
+    _replace(root / MAIN_PAGE, _RUNS, "".join(rows))
 
 
 def _replace(path: Path, pattern: str, text: str) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -213,13 +214,14 @@ def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Pat
         return [line for path in pages for line in path.read_text().splitlines()]
 
     def prose(lines: list[str]) -> list[str]:
-        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON))]
+        return [line for line in lines if not line.startswith(("|", page.MEASURED_IN))]
 
     before = lines()
     page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
     after = lines()
     assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS)
-    assert after.count("Measured on a test.") == len({row.table for row in ROWS})
+    [run] = re.findall(r"^\| (\d+) \| a test\. \|$", "\n".join(after), re.MULTILINE)
+    assert sum(f"[run {run}]" in line for line in after) == len({row.table for row in ROWS})
     assert prose(after) == prose(before)
     page.update_docs(tmp_path, "another machine.", ROWS, {(OURS, ROWS[0]): [5.0]})
     assert lines() == after, "without a peer, a comparison stays"
@@ -230,8 +232,18 @@ def test_network_disk_has_a_table_of_its_own(tmp_path: Path) -> None:
     rows = list(filter(None, map(network_disk.move_row, flow_rows("20 queues").values())))
     page.update_docs(tmp_path, "a slow disk.", rows, {(column, rows[0]): [77.0] for column in (OURS, SAFE)})
     before, _, after = (tmp_path / "docs/performance.md").read_text().partition("### Network disk")
-    assert "20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured on a slow disk." in after
-    assert "a slow disk" not in before
+    [run] = re.findall(r"^\| (\d+) \| a slow disk\.", after, re.MULTILINE)
+    assert f"20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured in [run {run}](#runs)." in after
+    assert f"[run {run}]" not in before
+
+
+def test_docs_describe_each_run_once_while_a_table_names_it(tmp_path: Path, pages: list[Path]) -> None:
+    for machine in ("the first machine.", "the second machine."):
+        page.update_docs(tmp_path, machine, ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
+    text = "".join(path.read_text() for path in pages)
+    described = re.findall(r"^\| (\d+) \| [^|]* \|$", text, re.MULTILINE)
+    assert (text.count("the first machine."), text.count("the second machine.")) == (0, 1)
+    assert sorted(described) == sorted(set(re.findall(r"\[run (\d+)\]", text)))
 
 
 @pytest.mark.usefixtures("pages")

@@ -36,7 +36,7 @@ def programs(page: str) -> list[str]:
 
 
 async def test_python_example_of_getting_started_delivers_a_message(cluster: Cluster, tmp_path: Path) -> None:
-    [program] = programs("docs/getting-started.md")
+    [program] = programs("docs/index.md")
     program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
     (tmp_path / "client.py").write_text(program)
     assert await run(tmp_path, "client.py") == "b'hello'\n"

@@ -19,30 +19,25 @@ from tests.support.waiting import HANG_S, wait_for, wait_until
 
 pytestmark = pytest.mark.integration
 
-NAVIGATION: Final = re.findall(r"^ +- (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
-GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
-    "autoscaling.md",
-    "celery-from-redis.md",
-    "celery.md",
-    "docker.md",
-    "finding-jobs.md",
-    "jobs.md",
-    "on-call.md",
-    "testing.md",
-    "tutorials/celery.md",
-}
+NAVIGATION: Final = re.findall(r"^ +- (?:.*: )?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
 # The examples of the remaining pages need other programs, and have tests of their own.
-OTHERS: Final = {
-    "tracing.md",
-    "amqp.md",
+PAGES: Final = {
+    "index.md",
+    "tutorials/worker.md",
+    "flow-control.md",
+    "unique-jobs.md",
+    "dead-letters.md",
     "administration.md",
     "security.md",
     "permissions.md",
     "virtual-hosts.md",
     "policies.md",
-    "operations/queues.md",
+    *NAVIGATION[NAVIGATION.index("queues.md") : NAVIGATION.index("clients.md")],
+    "tracing.md",
+    "amqp.md",
     "reference/queues.md",
 }
+README: Final = (ROOT / "README.md").read_text()
 SETUP: Final = ("make run", "export ", "sybline login")  # `Reader` stands in for these.
 # What a command asks a person at a terminal.
 ANSWERS: Final = {
@@ -81,6 +76,8 @@ class Reader(ExitStack):
     async def follow(self, page: str) -> None:
         examples = ""  # Consecutive ones share their variables.
         for block in read_blocks(ROOT / "docs" / page):
+            if page == "index.md" and block.text in README:  # test_readme.py runs the Celery example.
+                continue
             if block.title:
                 await self._follow_worker(block)
             elif block.language == "python":
@@ -145,6 +142,6 @@ class Reader(ExitStack):
 async def test_docs_examples_work_in_page_order_on_one_cluster(tmp_path: Path) -> None:
     with Cluster(tmp_path / "cluster", amqp=True, settings=STEADY) as cluster, Reader(cluster, tmp_path) as reader:
         await cluster.start_and_wait()
-        for page in sorted(GUIDE | OTHERS, key=NAVIGATION.index):
+        for page in sorted(PAGES, key=NAVIGATION.index):
             print(f"--- {page}")
             await reader.follow(page)

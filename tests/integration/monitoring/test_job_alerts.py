@@ -22,6 +22,7 @@ from tests.support.waiting import wait_until, wall_clock_s
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 ALERTS = ROOT / "charts/sybline-operator/files/alerts.yaml"
+JOB_RUNBOOKS = r"docs/on-call\.md#(jobs-|a-queue-has-no-worker|a-pause-)|docs/periodic-jobs\.md"
 
 
 def write_job_rules(path, *, waits):
@@ -30,7 +31,7 @@ def write_job_rules(path, *, waits):
         rule if waits else {"alert": rule["alert"], "expr": re.sub(r"> (900|3600)$", "> 2", rule["expr"])}
         for group in yaml.safe_load(ALERTS.read_text())["groups"]
         for rule in group["rules"]
-        if rule["annotations"]["runbook_url"].startswith(("docs/on-call.md", "docs/periodic-jobs.md"))
+        if re.match(JOB_RUNBOOKS, rule["annotations"]["runbook_url"])
     ]
     path.write_text(json.dumps({"groups": [{"name": "jobs", "rules": rules}]}))
     return path

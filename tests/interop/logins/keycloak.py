@@ -93,7 +93,7 @@ async def keycloak(tmp_path: Path) -> AsyncIterator[Keycloak]:
 
 def read_recipe(provider: str, console: str) -> tuple[dict[str, Any], dict[str, Any], list[str]]:
     """Return the manual's file for Keycloak, its settings and its command, with the addresses of the test."""
-    page = (ROOT / "docs/identity-providers.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/login.md").read_text(encoding="utf-8").partition("### Keycloak\n")[2]
     assert f"Keycloak {VERSION}" in page
     page = page.replace("https://login.example.com", provider).replace("https://console.example.com/", console)
     imported, settings, command = re.findall(r"```\w+\n(.*?)```", page, flags=re.DOTALL)[:3]

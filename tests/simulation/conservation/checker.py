@@ -84,7 +84,7 @@ class Checker:
                 copies.update((each.id, each._replace(has_lapsed=True)) for each in lapsed)
         self._now_ms = now_ms
 
-    # --- queues (temporary-queues.md) ---
+    # --- queues (queues.md) ---
     def _why_deleted(self, step: Step, queue: str) -> str:
         listing = self._world.queues[queue]
         options = listing.options
@@ -233,7 +233,7 @@ def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
     elif copy.state == "scheduled":
         copy = copy._replace(late_ms=step.now_ms - copy.message.ready_ms)
     if copy.state == NEW and not step.queues[copy.queue].options.max_messages:
-        copy = copy._replace(has_lapsed=True)  # It waits only briefly for a consumer (overflow.md).
+        copy = copy._replace(has_lapsed=True)  # It waits only briefly for a consumer (queues.md).
     leases = step.delivered.get((copy.queue, copy.id))
     if leases:
         consumer, lease_ms = leases[-1]

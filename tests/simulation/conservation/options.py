@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-TTL_MS_MIN = 50  # ttl.md
+TTL_MS_MIN = 50  # queues.md
 BY_NAME = "amq.default"  # AMQP's default exchange, which leads to the queue that the routing key names.
 _OVERFLOWS = {"drop-head": "drop_oldest", "reject-publish": "skip"}
 

@@ -46,7 +46,7 @@ class Copy(NamedTuple):
     lease: tuple[bytes, int] = (b"", 0)  # Its last consumer, and the earliest end of that lease.
     causes: tuple[str, ...] = ()  # The reasons that it may have been parked for.
     late_ms: int = 0  # How long after its delay it became ready. Its TTL may have started that much later.
-    has_priority: bool = True  # False if it has moved on from a queue without priorities (priorities.md).
+    has_priority: bool = True  # False if it has moved on from a queue without priorities (queues.md).
     has_lapsed: bool = False  # It may expire whatever the clock says, which may have jumped back since.
     hops: int = 0  # Its moves in the present step.
     has_cc: bool = True  # False once a queue has replaced its routing keys (routing.md).
@@ -84,12 +84,12 @@ def dead_letter_targets(copy: Copy, options: Options, topology: Topology) -> tup
 
 
 def expiry_ms(message: Published, options: Options) -> float:
-    """Return when a published message expires. The shorter TTL applies, and starts after the delay (ttl.md)."""
+    """Return when a published message expires. The shorter TTL applies, and starts after the delay (queues.md)."""
     return message.ready_ms + min(max(message.ttl_ms, TTL_MS_MIN), options.message_ttl_ms)
 
 
 def usage(listing: Listing) -> tuple[int, int]:
-    """Return the messages and the bytes that count toward the limits of a queue (overflow.md)."""
+    """Return the messages and the bytes that count toward the limits of a queue (queues.md)."""
     excluded = "leased" if listing.options.limits_exclude_unacked else ""
     sizes = [each.size for each in listing.messages if each.state != excluded]
     return len(sizes), sum(sizes)
@@ -179,7 +179,7 @@ class Rules:
         return any(each.message == copy.message.id for one in listings if one for each in one.messages)
 
     def _is_owed(self, copy: Copy) -> bool:
-        """Return whether a copy is due at a dead-letter target, and must outlive its queue (temporary-queues.md)."""
+        """Return whether a copy is due at a dead-letter target, and must outlive its queue (queues.md)."""
         is_overdue = copy.expires_ms + copy.late_ms <= self._step.now_ms and copy.state not in ("leased", "scheduled")
         is_due = is_overdue or copy.state == "parked"
         why, options = self.ended[copy.queue], self.options(copy.queue)
@@ -289,7 +289,7 @@ class Rules:
         if any(each.queue == copy.queue for message in later for each in self.publish(message)):
             yield Exit(copy.queue, REMOVED, "replaced")
 
-    # --- full queues (overflow.md) ---
+    # --- full queues (queues.md) ---
     def was_full(self, queue: str) -> bool:
         """Return whether a queue can have lacked room at some moment of the step."""
         if queue not in self._crowded:

@@ -125,7 +125,7 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
     """
     parser = Parser(
         prog="sybline",
-        description="A replicated message broker for background jobs.",
+        description="Sybline is a replicated message broker for background jobs.",
         epilog=_EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,

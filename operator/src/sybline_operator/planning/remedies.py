@@ -23,7 +23,7 @@ NEXT_STEP: Final[dict[str, str]] = {
     Refusal.DISK_DELETED: "delete the pod when the message says that it is safe; see docs/operations/storage.md",
     Refusal.NODE_SHARED: "move a member to another node, or set spec.scheduling.topologySpreadConstraints to []",
     Refusal.MESSAGES_LOST: "bring back a good copy, or run `sybline lost-messages discard`",
-    Refusal.STATE_DISPUTED: "choose the right state; see docs/operations/state-checks.md",
+    Refusal.STATE_DISPUTED: "choose the right state; see docs/operations/damaged-data.md#no-majority-decides",
     Refusal.CERTIFICATE_UNUSABLE: "provide a certificate that members can use",
     Refusal.CERTIFICATE_EXPIRED: "renew the certificate at its source",
     Refusal.SETTINGS_REFUSED: "correct spec.config, or set a newer spec.image",
