@@ -167,9 +167,7 @@ nav:
           - amqp-differences.md
           - reference/celery.md
           - reference/setup-differences.md
-          - reference/tracing.md
           - reference/definitions.md
-          - reference/move.md
           - reference/login.md
           - reference/permissions.md
           - reference/tls.md
@@ -182,7 +180,6 @@ nav:
       - Figures and names:
           - reference/limits.md
           - performance.md
-          - reference/original.md
           - aliases.md
           - glossary.md
       - Releases:

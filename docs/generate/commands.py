@@ -25,15 +25,30 @@ def describe_commands() -> Iterator[str]:
         for group in _list_groups(parser):
             if uses[group] > 1:
                 headings.setdefault(group, f"Flags for {group[0]}, as in {parser.prog}")
+    epilogs = {parser.prog: parser.epilog or "" for parser in parsers}
     common = _find_common_flags(row for parser in parsers for row in _list_rows(parser, headings))
     for parser in parsers:
         yield f"{'#' * max(2, len(parser.prog.split()))} {parser.prog}"
         yield from _describe(parser, common, headings)
+        yield from _format_epilog(parser, epilogs.get(parser.prog.rpartition(" ")[0], ""))
     yield "## Common flags"
     yield format_table(("argument", "meaning"), common)
-    for (_, description, rows), heading in headings.items():
+    yield from _describe_groups(headings)
+
+
+def _describe_groups(headings: dict[_Group, str]) -> Iterator[str]:
+    """Yield the shared groups. One that has the same flags as an earlier one lists only the meanings that differ."""
+    firsts: dict[object, _Group] = {}
+    for group, heading in headings.items():
+        title, description, rows = group
+        first = firsts.setdefault((title, description, tuple(name for name, _ in rows)), group)
+        if first != group:
+            rows = tuple(row for row in rows if row not in first[2])
         yield f"## {heading}"
-        yield from filter(None, (escape(description), format_table(("argument", "meaning"), rows)))
+        yield (
+            escape(description) if first == group else f"These differ from [the above](#{to_anchor(headings[first])}):"
+        )
+        yield format_table(("argument", "meaning"), rows)
 
 
 def _find_common_flags(rows: Iterable[_Row]) -> list[_Row]:
@@ -66,8 +81,11 @@ def _describe(parser: argparse.ArgumentParser, common: list[_Row], headings: dic
     texts = (parser.description, *(group[1] for group in groups if group not in headings))
     yield from (escape(text) for text in texts if text)
     options = [row for row in rows if _is_queue_option(row)]
-    if own := [row for row in rows if row not in common and row not in options]:
+    own = [row for row in rows if row not in common and row not in options]
+    if any(meaning for _, meaning in own):
         yield format_table(("argument", "meaning"), own)
+    elif own:
+        yield f"It takes {' '.join(name for name, _ in own)}."
     if options:
         is_change = all(meaning.endswith("(default: unchanged)") for _, meaning in options)
         remark = ", and an omitted one changes nothing" if is_change else ""
@@ -76,8 +94,13 @@ def _describe(parser: argparse.ArgumentParser, common: list[_Row], headings: dic
     links += [f"[{group[0]}](#{to_anchor(headings[group])})" for group in groups if group in headings]
     if links:
         yield f"Further flags: {', '.join(links)}."
-    if parser.epilog:
-        yield f"```text\n{parser.epilog.rstrip()}\n```"
+
+
+def _format_epilog(parser: argparse.ArgumentParser, parents: str) -> Iterator[str]:
+    """Yield a command's examples and notes, without the paragraphs that stand under its parent."""
+    paragraphs = [each for each in (parser.epilog or "").rstrip().split("\n\n") if each not in parents]
+    if text := "\n\n".join(paragraphs):
+        yield f"```text\n{text}\n```"
 
 
 def _list_rows(parser: argparse.ArgumentParser, headings: dict[_Group, str]) -> list[_Row]:

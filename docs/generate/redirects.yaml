@@ -27,10 +27,6 @@ celery.md:
   temporary-queues: reference/celery.md#temporary-queues
 clients.md:
   publish-options-in-the-streaming-rpc: reference/api.md#publish-options-in-the-streaming-rpc
-clients/migration.md:
-  addresses: reference/original.md#addresses
-  certificates: reference/original.md#certificates
-  differences: reference/original.md#differences
 comparison.md:
   comparison-with-rabbitmq-and-jetstream: comparison.md#message-brokers
 configuration.md:
@@ -82,8 +78,6 @@ login.md:
   rules: reference/login.md#validation-of-tokens
 methods.md:
   "": reference/api.md#methods
-moving-messages.md:
-  when-a-queue-moves: reference/move.md#when-a-queue-moves
 moving.md:
   "": clients/migration.md#from-the-original-sybline
 names.md:
@@ -167,10 +161,27 @@ reference/flow-control.md:
   unacked-messages: flow-control.md#unacked-messages
 reference/group-limits.md:
   "": reference/flow-control.md#limits-for-groups
+reference/move.md:
+  "": moving-messages.md
+  options: moving-messages.md#options
+  when-a-queue-moves: moving-messages.md#when-a-queue-moves
+  what-a-message-keeps: moving-messages.md#what-a-message-keeps
+  the-exchange-of-a-moved-task: moving-messages.md#the-exchange-of-a-moved-task
+  what-stays-at-the-source: moving-messages.md#what-stays-at-the-source
+  attempts-at-the-source: moving-messages.md#attempts-at-the-source
+reference/original.md:
+  "": clients/migration.md#from-the-original-sybline
+  addresses: clients/migration.md#addresses
+  certificates: clients/migration.md#certificates
+  differences: clients/migration.md#differences
 reference/schedules.md:
   beside-release-080: operations/earlier-releases.md#schedulers-beside-release-080
 reference/settings.md:
   ports-of-development-clusters: reference/commands.md#sybline-dev
+reference/tracing.md:
+  "": tracing.md#spans
+  spans: tracing.md#spans
+  headers: tracing.md#headers
 rest.md:
   short-routes: reference/api.md#short-routes
   methods: reference/api.md#methods
@@ -207,8 +218,7 @@ temporary-queues.md:
 tls.md:
   verification: reference/tls.md#verification
 tracing.md:
-  spans: reference/tracing.md#spans
-  rules: reference/tracing.md#headers
+  rules: tracing.md#headers
 ttl.md:
   "": queues.md#message-ttl
 tutorials/kubernetes.md:

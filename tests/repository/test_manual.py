@@ -1,5 +1,6 @@
 """The manual is complete. tests/integration/manual/test_reading_order.py runs its examples."""
 
+import argparse
 import re
 import tomllib
 from pathlib import Path
@@ -8,7 +9,7 @@ import pytest
 import yaml
 
 import sybline
-from docs.generate.markdown import DOCS, list_headings
+from docs.generate.markdown import DOCS, list_headings, to_anchor
 from docs.generate.pages import list_stale_pages
 from docs.generate.permission_table import list_rows
 from docs.generate.redirects import read_redirects
@@ -78,6 +79,27 @@ def test_first_page_has_the_celery_example_of_the_readme() -> None:
     blocks, commands = re.findall(r"```\w.*\n([^`]*)```", section), re.findall(r"`sybline .*?`", section)
     assert (len(blocks), len(commands)) == (2, 2)
     assert [each for each in (*blocks, *commands) if each not in readme] == []
+
+
+@pytest.mark.slow
+def test_reference_names_each_flag_under_its_command_or_in_a_group_that_it_links_to() -> None:
+    page = (DOCS / "reference/commands.md").read_text(encoding="utf-8")
+    sections = {to_anchor(each.partition("\n")[0]): each for each in re.split(r"^##+ ", page, flags=re.MULTILINE)}
+
+    def read(anchor: str) -> str:
+        text = re.sub(r"```.*?```", "", sections[anchor], flags=re.DOTALL)  # An example does not count.
+        return text + "".join(map(read, re.findall(r"\(#(flags-for-[\w-]+)\)", text)))
+
+    parsers, flags = [build_parser()], []
+    for parser in parsers:
+        for action in parser._actions:
+            if isinstance(action, argparse._SubParsersAction):
+                parsers += dict.fromkeys(action.choices.values())
+            elif action.option_strings and action.help != argparse.SUPPRESS and action.dest not in ("help", "version"):
+                flags.append((parser.prog, action.option_strings[0]))
+    missing = [(command, flag) for command, flag in flags if not re.search(f"`{flag}[`, ]", read(to_anchor(command)))]
+    assert len(flags) > 100
+    assert missing == []
 
 
 def test_generated_parts_of_the_manual_are_current() -> None:
