@@ -38,7 +38,7 @@ PAGES: Final = {
     "reference/queues.md",
 }
 README: Final = (ROOT / "README.md").read_text()
-SETUP: Final = ("make run", "export ", "sybline login")  # `Reader` stands in for these.
+SETUP: Final = ("make ", "export ", "sybline login")  # `Reader` stands in for these.
 # What a command asks a person at a terminal.
 ANSWERS: Final = {
     r"users (create|set-password)": "--new-password-file password",
