@@ -28,7 +28,7 @@ async def run_section(app, address, heading, block=0, job_id=""):
     for program, *words in map(shlex.split, lines.replace("JOB_ID", job_id).splitlines()):
         if program == "celery":
             return await app.run(f"app.start({[*words[2:], '--timeout', '3']})")
-        command = [SYBLINE, *words, *(["--yes"] if "purge" in words else [])]
+        command = [SYBLINE, *words, *(["--yes"] if "cancel" in words else [])]
         options = {"env": environment, "text": True, "timeout": HANG_S}
         output += await asyncio.to_thread(subprocess.check_output, command, **options)
     print(output)
