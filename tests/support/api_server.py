@@ -6,10 +6,8 @@ import gc
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
-from unittest import mock
 
 from sybline import limits
-from sybline.api.engines import grpcio
 from sybline.api.server import ApiServer
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.session_store import SessionStore, StoreOptions
@@ -233,9 +231,7 @@ async def serving_api(
         yield api
     finally:
         api.log.released.set()
-        # No client is left that may call once more.
-        with mock.patch.object(limits, "HOLD_ANSWERS_S_MAX", 0.0), mock.patch.object(grpcio, "_PORT_POLL_S", 0.001):
-            await api.server.drain(0.0)
+        await api.server.drain(0.0)
         api.hasher.close()
         if api.stored is not None:
             await api.stored.close()

@@ -274,8 +274,6 @@ CONNECTION_GRACE_S: Final = CALL_DEADLINE_S_MAX + 10.0
 DRAIN_S_DEFAULT: Final = 3.0  # The default of `grpc.drain_s`: how long a stopping member accepts new connections.
 DRAIN_S_MAX: Final = 600.0  # The largest value of `grpc.drain_s`.
 CALLS_END_S_MAX: Final = 22.0  # After draining, a stopping member waits this long for calls in flight.
-HOLD_ANSWERS_S_MAX: Final = 1.0  # A stopping member holds responses this long, until clients send no more calls.
-PORT_CLOSES_S_MAX: Final = 1.0  # A stopping member waits this long for its port to close.
 
 # --- Login (U-4, wire §8) ---
 PASSWORD_HASHES_AT_ONCE: Final = 2  # The most passwords that a member hashes concurrently.

@@ -74,7 +74,7 @@ def _expired_row(table: Any, now_ms: int, _budget: int) -> int:
 # The timers whose effect no client sees: a function, and what its arguments show. That is False, True, or a value that
 # names the firing, so that it counts once for all members. `probes.py` observes the others from outside.
 _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
-    "grpc.connection_age_s": ("api.engines.nghttp2.connection.Connection._on_max_age", lambda _: True),
+    "grpc.connection_age_s": ("api.engines.client_connection.ClientConnection._on_max_age", lambda _: True),
     "storage.scrub_interval_s": (
         "replication.raft.repair.scrubber.Scrubber._run_pass",
         lambda self: self._core.now_s() >= self._hot_checked_s + self.interval_s,

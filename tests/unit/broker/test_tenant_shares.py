@@ -231,7 +231,7 @@ async def test_grpc_connections_beyond_the_vhost_quota_are_closed(monkeypatch: p
         tenant(amqp, "leaky", max_share=25) as leaky,
         contextlib.AsyncExitStack() as leaked,
     ):
-        connections = amqp.api.server.engine._connections
+        connections = amqp.api.server.engine._shared.connections
         await wait_for(lambda: len(connections) == 2, what="the tenant's own two connections")
 
         async def leak() -> None:

@@ -15,7 +15,6 @@ import grpc
 import structlog
 from google.protobuf.message import DecodeError
 
-from sybline import limits
 from sybline.api.direct import try_read
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
 from sybline.api.statuses import abort_call
@@ -33,8 +32,6 @@ log = structlog.get_logger(__name__)
 RequestT = TypeVar("RequestT")
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
-_QUIET_INTERVAL_S: Final = 0.01  # Busy clients call again within this interval.
-_QUIET_INTERVALS: Final = 5  # Several intervals must be quiet, in case this process was descheduled.
 _BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
@@ -63,9 +60,6 @@ class Dispatcher:
         self.pending = PendingRequests(api_context.read_bytes_max)  # Shared by all services of this port.
         # Counted per method, so that a client that leaves health check responses unread cannot block logins.
         self._unauthenticated = defaultdict[str, UnauthenticatedCalls](lambda: UnauthenticatedCalls(self.pending))
-        self._may_respond = asyncio.Event()
-        self._may_respond.set()
-        self._begun = 0
         self._methods: dict[str, Method[Any]] = {}  # Keyed by path.
 
     def handler(self, path: str, method: Method[Any]) -> "grpc.RpcMethodHandler[bytes, bytes]":
@@ -87,14 +81,8 @@ class Dispatcher:
 
     async def dispatch(self, path: str, context: Context) -> bytes | CallError:
         """Execute a call and return its response or error. REST calls enter here too."""
-        self._begun += 1
         method = self._methods[path]
-        response = await self._serve_with_metrics_and_error_mapping(
-            path, context, partial(self._serve_unary, path, method)
-        )
-        if not self._may_respond.is_set():
-            await self._may_respond.wait()
-        return response
+        return await self._serve_with_metrics_and_error_mapping(path, context, partial(self._serve_unary, path, method))
 
     def stream_handler(
         self, path: str, serve: Callable[[Call], Awaitable[None]]
@@ -117,23 +105,6 @@ class Dispatcher:
         except grpc.aio.InternalError as error:  # A failed write is reported before gRPC cancels the call.
             raise asyncio.CancelledError from error
         return b""
-
-    async def hold_responses(self) -> None:
-        """At shutdown, delay all responses until `release_responses`, and wait for new calls to stop arriving.
-
-        The wait lasts at most HOLD_ANSWERS_S_MAX.
-        """
-        self._may_respond.clear()
-        ends_s = self._clock.monotonic_s() + limits.HOLD_ANSWERS_S_MAX
-        quiet = 0
-        while quiet < _QUIET_INTERVALS and self._clock.monotonic_s() < ends_s:
-            begun = self._begun
-            await asyncio.sleep(_QUIET_INTERVAL_S)
-            quiet = quiet + 1 if begun == self._begun else 0
-
-    def release_responses(self) -> None:
-        """Send the responses that were held back."""
-        self._may_respond.set()
 
     async def _serve_with_metrics_and_error_mapping(
         self, path: str, context: Context, serve: Callable[[Call], Awaitable[bytes]]

@@ -64,7 +64,7 @@ class ApiServer:
             engine: The setting `grpc.engine`.
             credentials: The TLS credentials, or None for plaintext.
             reserved_files: File descriptors to leave for the clients of other listeners.
-            die: Called if the engine stops by itself. grpcio then closes its port without raising an error.
+            die: Called if the engine stops by itself. grpcio does that without raising an error.
 
         Raises:
             EngineUnavailableError: the engine cannot run on this system.
@@ -127,22 +127,14 @@ class ApiServer:
         self._health.set_serving(serving)
 
     async def drain(self, grace_s: float) -> None:
-        """Stop accepting connections and calls, and give calls in flight `grace_s` seconds to finish.
-
-        grpcio fails calls that arrive during shutdown with CANCELLED, which clients treat as an error. So the last
-        responses are held back until clients have been told to reconnect and the port is closed.
-        """
+        """Stop accepting connections and calls, and give calls in flight `grace_s` seconds to finish."""
         self._health.end()
         self.services.long_calls.end()
         was_listening, self._is_listening = self._is_listening, False
         for task in self._tasks:
             task.cancel()
         if was_listening:
-            now_s = asyncio.get_running_loop().time
-            ends_s = now_s() + grace_s
-            await self._dispatcher.hold_responses()
-            await self.engine.stop(max(0.0, ends_s - now_s()))
-            self._dispatcher.release_responses()
+            await self.engine.stop(grace_s)
             await self.engine.wait_stopped()
 
     def build_listener(self) -> Listener:
@@ -169,7 +161,7 @@ class ApiServer:
             open_services=self._build_unauthenticated_services(),
             request_bytes_max=api_context.read_bytes_max,
             unread_bytes=api_context.in_flight.budget.rpc_receive_window_bytes,
-            connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left),
+            connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left // self.engine.files_per_connection),
             room=api_context.room,
             connection_age_s=age_s,
             # A stream that has just started must reach its own maximum age, and its messages may then be processed for

@@ -1,10 +1,8 @@
-"""TLS credentials for both gRPC engines, grpcio and nghttp2. New connections get the latest certificate."""
+"""TLS credentials of the gRPC port. New connections get the latest certificate."""
 
 import ssl
 from collections.abc import Callable
 from typing import Final
-
-import grpc
 
 from sybline.tls.files import Pem
 from sybline.tls.material import TlsRequirements, build_listening_context
@@ -14,15 +12,12 @@ _HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 Â
 
 
 class GrpcCredentials:
-    """The TLS 1.2 and 1.3 credentials of the client port.
-
-    grpcio has no optional client authentication: it either requires a certificate or does not request one.
-    """
+    """The TLS 1.2 and 1.3 credentials of the client port."""
 
     def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool, is_login: bool = False) -> None:
         """`current` returns the PEM contents, and must return the same object until the files are reloaded.
 
-        With `is_login` (certificate login is enabled), nghttp2 requests a client certificate even if none is required.
+        With `is_login` (certificate login is enabled), a client certificate is requested even if none is required.
         """
         self._current = current
         self._requires_certificate = require_client_certificate
@@ -30,7 +25,7 @@ class GrpcCredentials:
         self._built: tuple[Pem, ssl.SSLContext] | None = None
 
     def context(self) -> ssl.SSLContext:
-        """Return the context for the next connection of the nghttp2 engine.
+        """Return the context for the next connection.
 
         Raises:
             OSError: the system is out of memory or file descriptors.
@@ -43,23 +38,3 @@ class GrpcCredentials:
             context.set_ciphers(_HTTP2_CIPHERS)
             self._built = pem, context
         return self._built[1]
-
-    def for_grpcio(self) -> grpc.ServerCredentials:
-        """Return the credentials for grpcio's server."""
-        given = self._current()
-
-        def fetch_rotated_certificate() -> grpc.ServerCertificateConfiguration | None:
-            """Return the new configuration after a reload, else None. gRPC calls this serially from its threads."""
-            nonlocal given
-            previous, given = given, self._current()
-            return None if given is previous else _grpc_certificate_config(given)
-
-        return grpc.dynamic_ssl_server_credentials(
-            _grpc_certificate_config(given),
-            fetch_rotated_certificate,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
-            require_client_authentication=self._requires_certificate,
-        )
-
-
-def _grpc_certificate_config(pem: Pem) -> grpc.ServerCertificateConfiguration:
-    return grpc.ssl_server_certificate_configuration([(pem.key, pem.certificate)], root_certificates=pem.trusted)

@@ -14,7 +14,6 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from sybline import limits
-from sybline.api import dispatch as handlers
 from sybline.api.engines import grpcio
 from sybline.api.server import ApiServer
 from sybline.state_machine.commands import Enqueue
@@ -198,10 +197,8 @@ async def test_a_drain_lets_calls_in_flight_finish_and_takes_no_new_ones(api: Ap
 
 
 @pytest.mark.slow
-async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_call_is_cancelled_by_a_drain(api: Api) -> None:
     """Clients that call continuously get their responses, and then find the port closed."""
-    monkeypatch.setattr(limits, "PORT_CLOSES_S_MAX", HANG_S)  # a slow machine closes it late …
-    monkeypatch.setattr(handlers, "_QUIET_INTERVAL_S", 0.3)  # … and brings the clients' next calls late
 
     async def call_until_refused() -> str:
         async with Client(api.address) as client:

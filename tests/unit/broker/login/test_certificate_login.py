@@ -21,7 +21,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
 @pytest.mark.parametrize(
     ("engine", "client_auth", "name_from"),
-    [("auto", "required", "none"), ("nghttp2", "optional", "common_name"), ("grpcio", "required", "common_name")],
+    [
+        ("auto", "required", "none"),
+        ("nghttp2", "optional", "common_name"),
+        ("grpcio", "optional", "common_name"),
+        ("grpcio", "required", "common_name"),
+    ],
 )
 async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str, client_auth: str, name_from: str

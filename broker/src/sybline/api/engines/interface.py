@@ -9,7 +9,6 @@ import grpc
 from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.util.memory_room import MemoryRoom
 
-AGE_JITTER: Final = 0.1  # gRPC's own, so that connections that opened together do not close together.
 PING_STRIKES_MAX: Final = 2  # A client that pings too early more often than this is disconnected.
 
 
@@ -30,7 +29,7 @@ class Listener:
     request_bytes_max: int  # A larger request fails with RESOURCE_EXHAUSTED.
     unread_bytes: int  # A client may send at most this much on a call before the handler reads it.
     connections_max: int
-    room: MemoryRoom  # It admits connections. grpcio has no hook for that.
+    room: MemoryRoom  # It admits connections.
     connection_age_s: float
     connection_grace_s: float  # An aged connection is closed after this time, even if it has calls.
 
@@ -56,6 +55,10 @@ class GrpcEngine(Protocol):
     @property
     def version(self) -> str:
         """Return the version of the underlying library, grpcio or libnghttp2."""
+
+    @property
+    def files_per_connection(self) -> int:
+        """Return how many file descriptors a client connection takes."""
 
     async def start(self, listener: Listener) -> int:
         """Start serving, and return the port.

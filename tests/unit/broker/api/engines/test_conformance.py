@@ -19,7 +19,6 @@ from tests.support import raw_http2 as h2
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, client_context, server_credentials
 from tests.support.client import Client
-from tests.support.engines import require_nghttp2
 from tests.support.raw_http2 import raw_client
 from tests.support.streams import frame
 from tests.support.waiting import HANG_S, wait_for
@@ -31,13 +30,6 @@ CHECK, WATCH = "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"
 PUBLISH = "/sybline.v1.Streams/Publish"
 OK, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNAUTHENTICATED = "0", "3", "8", "12", "16"
 MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
-
-
-@pytest.fixture(params=["nghttp2", "grpcio"])
-def engine(request: pytest.FixtureRequest) -> str:
-    if request.param == "nghttp2":
-        require_nghttp2()
-    return str(request.param)
 
 
 @pytest.fixture
@@ -269,7 +261,8 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
             draining = asyncio.create_task(asyncio.sleep(0) if by_age else api.server.drain(HANG_S))
             await raw.until(lambda: raw.goaways and raw.pings)
             raw.send(h2.call(3, IS_LEADER) if by_age else b"", h2.ping(raw.pings[-1], is_ack=True))
-            await raw.until(lambda: len(raw.goaways) == 2)
+            if engine == "nghttp2":  # The relay of grpcio sends the final GOAWAY only when it closes.
+                await raw.until(lambda: len(raw.goaways) == 2)
             raw.send(h2.data(1, h2.message(b"")))
             await raw.until_closed()
         await draining

@@ -9,7 +9,6 @@ import pytest
 from sybline.v1 import streams_pb2 as pb
 from tests.support import raw_http2 as h2
 from tests.support.api_server import Api, serving_api
-from tests.support.engines import require_nghttp2
 from tests.support.python_client import connect
 from tests.support.waiting import wait_for
 
@@ -21,7 +20,9 @@ class Worker:
 
     def __init__(self, api: Api, raw: h2.RawClient, metadata: list[tuple[str, str]]) -> None:
         self.api, self.raw, self._metadata = api, raw, metadata
-        (self._connection,) = (each for each in api.server.engine._connections if each.wire.peer.endswith(self._port))
+        (self._connection,) = (
+            each for each in api.server.engine._shared.connections if each.wire.peer.endswith(self._port)
+        )
 
     @property
     def _port(self) -> str:
@@ -63,9 +64,8 @@ class Worker:
 
 
 @contextlib.asynccontextmanager
-async def working(jobs: int, *metadata: tuple[str, str]) -> AsyncIterator[Worker]:
-    require_nghttp2()
-    async with serving_api(engine="nghttp2") as api, connect(api) as broker, api.client() as client:
+async def working(engine: str, jobs: int, *metadata: tuple[str, str]) -> AsyncIterator[Worker]:
+    async with serving_api(engine=engine) as api, connect(api) as broker, api.client() as client:
         await broker.create_queue("q")
         await broker.publish_many("q", [b"job"] * jobs)
         async with h2.raw_client(api.server.port) as raw:
@@ -73,8 +73,8 @@ async def working(jobs: int, *metadata: tuple[str, str]) -> AsyncIterator[Worker
             yield Worker(api, raw, [*client.metadata, *metadata])
 
 
-async def test_goaway_waits_for_the_jobs_of_all_calls_also_of_later_ones() -> None:
-    async with working(3, ("user-agent", NODE)) as worker:
+async def test_goaway_waits_for_the_jobs_of_all_calls_also_of_later_ones(engine: str) -> None:
+    async with working(engine, 3, ("user-agent", NODE)) as worker:
         await worker.take_job(1)
         worker.age()
         await worker.wait_for_ending(1)
@@ -89,16 +89,20 @@ async def test_goaway_waits_for_the_jobs_of_all_calls_also_of_later_ones() -> No
 
 
 @pytest.mark.parametrize(("agent", "jobs"), [(NODE, 0), ("grpc-go/1.81.0", 1)], ids=["idle", "go"])
-async def test_goaway_is_not_postponed_for_an_idle_consumer_or_another_library(agent: str, jobs: int) -> None:
-    async with working(jobs, ("user-agent", agent)) as worker:
+async def test_goaway_is_not_postponed_for_an_idle_consumer_or_another_library(
+    engine: str, agent: str, jobs: int
+) -> None:
+    async with working(engine, jobs, ("user-agent", agent)) as worker:
         worker.open(1)
         await wait_for(lambda: worker.api.waiting("q") or worker.api.log.machine.queue("q").leased, what="the call")
         worker.age()
         assert await worker.has_goaway()
 
 
-async def test_consumer_that_can_resume_gets_the_goaway_at_once_and_keeps_its_job_if_that_breaks_its_call() -> None:
-    async with working(1, ("user-agent", NODE), ("syb-resumable", "true")) as worker:
+async def test_consumer_that_can_resume_gets_the_goaway_at_once_and_keeps_its_job_if_that_breaks_its_call(
+    engine: str,
+) -> None:
+    async with working(engine, 1, ("user-agent", NODE), ("syb-resumable", "true")) as worker:
         await worker.take_job(1)
         worker.age()
         await worker.wait_for_ending(1)

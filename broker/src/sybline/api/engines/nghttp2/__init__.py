@@ -1,8 +1,7 @@
 """gRPC on the event loop. libnghttp2 handles HTTP/2; this package adds the gRPC protocol and limits (ADR-0023).
 
-server       accepts connections and finds handlers
-connection   keepalive, ping policy, age, GOAWAY and flood limits
+server       the engine
+connection   keepalive, ping policy, GOAWAY and flood limits
 stream       one call: messages, flow control, deadline, status and cancellation
 session      the only caller of the library
-wire         the socket and TLS
 """

@@ -1,23 +1,18 @@
-"""One client connection: its socket, HTTP/2 session and calls, with keepalive, maximum age and flood limits."""
+"""One client connection: its HTTP/2 session and calls, with keepalive and flood limits."""
 
-import asyncio
 import math
-import random
-import ssl
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
-from functools import partial
+from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 import structlog
 
 from sybline import limits
-from sybline.api.engines.interface import AGE_JITTER, PING_STRIKES_MAX, GoawayBlocker
+from sybline.api.engines.client_connection import GOAWAY_PING, GOAWAY_S, ClientConnection
+from sybline.api.engines.interface import PING_STRIKES_MAX
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session, SessionError
 from sybline.api.engines.nghttp2.shared import PortState
 from sybline.api.engines.nghttp2.stream import Stream
-from sybline.api.engines.nghttp2.wire import GrpcWire
-from sybline.util.port_slots import PortSlot
 
 log = structlog.get_logger(__name__)
 
@@ -27,64 +22,34 @@ _QUEUED_FRAMES_MAX: Final = 8 * limits.CALLS_PER_CONNECTION_MAX
 _PING_INTERVAL_S_MIN: Final = 0.9 * limits.CLIENT_PING_MS_MIN / 1000  # A busy loop may have read the last ping late.
 _KEEPALIVE_PING: Final = b"is alive"
 _TOO_MUCH_OVERHEAD: Final = b"too_many_control_frames"
-_GOAWAY_PING: Final = b"goodbye!"
-_GOAWAY_S: Final = (
-    20.0  # An aged connection accepts calls this long if the client does not ack that ping, as in grpcio.
-)
 # gRPC clients follow each response with a ping, to estimate the bandwidth, unless one is unanswered. That doubles the
 # packets of a small message. So the ack waits this long, or until so much is sent that the client's window matters.
 _PING_ACK_DELAY_S: Final = 0.5
 _PING_ACK_BYTES: Final = 16 * limits.KIB
 
 
-class Connection:
+class Connection(ClientConnection):
     """One client connection. It handles the events of its socket and HTTP/2 session, and owns its calls."""
 
     session: Http2Session  # It exists while `_is_serving`.
 
-    def __init__(self, shared: PortState, tls: ssl.SSLContext | None, on_lost: Callable[["Connection"], None]) -> None:
+    def __init__(self, shared: PortState) -> None:
+        super().__init__(shared)
         self.shared = shared
-        self.wire = GrpcWire(self, tls, shared.lane)
         self.after_receive: list[Callable[[], None]] = []
-        self.port_slot = PortSlot(shared.usage, partial(self.go_away, _GOAWAY_S))
-        self._on_lost = on_lost
-        self._loop = shared.loop
         self._streams: dict[int, Stream] = {}
         self._answered: list[int] = []  # Streams that have their status while the client is still sending.
-        self._is_serving = self._is_greeted = self._is_flush_due = False
-        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._is_greeted = self._is_flush_due = False
         self._heard_s = self._loop.time()  # When the client last showed that it is alive and reading.
         self._violation = b""  # The reason to disconnect the client once the library has returned.
         self._overhead_left, self._overhead_s = float(limits.GRPC_OVERHEAD_FRAMES_MAX), self._heard_s
         self._pinged_s, self._ping_strikes, self._sent_at_ping = -math.inf, 0, 0
         self._held_ping, self._held_ping_slot = b"", 0
-        self._is_leaving = False  # The client has been asked to reconnect.
-        self._blockers: set[GoawayBlocker] = set()
-        self._is_aged = False
-        self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._on_handshake_timeout, 0.0))
-
-    def _on_handshake_timeout(self, granted_s: float) -> None:
-        """Abort a timed-out handshake, unless this member's own backlog may have delayed it.
-
-        In that case, extend the timeout by the member's queueing delay. `granted_s` is the extension so far.
-        """
-        delay_s = self.shared.lane.delay_s
-        if delay_s > granted_s:
-            self._set_timer("alive", delay_s - granted_s, partial(self._on_handshake_timeout, delay_s))
-        else:
-            self.wire.abort()
-
-    def _set_timer(self, purpose: str, delay_s: float, callback: Callable[[], None]) -> None:
-        if (earlier := self._timers.get(purpose)) is not None:
-            earlier.cancel()
-        self._timers[purpose] = self._loop.call_later(delay_s, callback)
 
     # --- the socket ---
     def on_open(self) -> None:
         self.session = Http2Session(self, self._streams)
-        self._is_serving = True
-        age_s = self.shared.listener.connection_age_s * random.uniform(1 - AGE_JITTER, 1 + AGE_JITTER)
-        self._set_timer("age", age_s, self._on_max_age)
+        super().on_open()
         self.request_flush()
 
     def on_bytes(self, data: bytes) -> None:
@@ -109,10 +74,6 @@ class Connection:
     def on_writable(self) -> None:
         self._heard_s = self._loop.time()
         self.request_flush()
-
-    def on_lost(self) -> None:
-        self._close()
-        self._on_lost(self)
 
     def request_flush(self) -> None:
         """Schedule the queued frames to be sent, in one socket write per event loop iteration."""
@@ -159,13 +120,9 @@ class Connection:
 
     def _close(self) -> None:
         """Free the session, cancel the calls, and close the socket. This is idempotent."""
-        for timer in self._timers.values():
-            timer.cancel()
-        self._timers.clear()
-        self.port_slot.release()
-        self.wire.close()
-        if self._is_serving:
-            self._is_serving = False
+        was_serving = self._is_serving
+        super()._close()
+        if was_serving:
             self.shared.timers.discard(self._held_ping_slot, self._send_delayed_ping_ack)
             with closing(self.session):
                 while self._streams:
@@ -216,7 +173,7 @@ class Connection:
         Open calls continue, because the frames may be RST_STREAMs from a legitimate client that cancels many calls.
         """
         self._log_close_reason(_TOO_MUCH_OVERHEAD.decode())
-        self.go_away(_GOAWAY_S)
+        self.go_away(GOAWAY_S)
 
     def on_settings(self) -> None:
         self.on_overhead_frame()
@@ -227,8 +184,8 @@ class Connection:
     def on_ping(self, payload: bytes, *, is_ack: bool) -> None:
         if is_ack:
             self.on_overhead_frame()
-            if payload == _GOAWAY_PING and self._is_leaving:
-                self._reject_new_calls()
+            if payload == GOAWAY_PING:
+                self._on_goaway_seen()
             elif payload == _KEEPALIVE_PING and not self.wire.is_blocked:
                 self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
             return
@@ -276,60 +233,15 @@ class Connection:
             self.wire.abort()
 
     # --- GOAWAY ---
-    @contextmanager
-    def postponing_goaway(self, blocker: GoawayBlocker) -> Iterator[None]:
-        """Keep the connection beyond its maximum age while the call is busy (ADR-0076)."""
-        if self._is_leaving:
-            blocker.wind_down()
-        self._blockers.add(blocker)
-        try:
-            yield
-        finally:
-            self._blockers.remove(blocker)
-            if self._is_aged and self._is_serving and not self._is_leaving:
-                self._leave_unless_busy()
-
-    def _on_max_age(self) -> None:
-        self._is_aged = True
-        self._wind_down_calls()
-        self._leave_unless_busy()
-
-    def _wind_down_calls(self) -> None:
-        for blocker in self._blockers:
-            blocker.wind_down()
-
-    def _leave_unless_busy(self) -> None:
-        if any(each.is_busy for each in self._blockers):
-            return
-        self._wind_down_calls()  # Some may have begun since the maximum age.
-        self.go_away(_GOAWAY_S)
-        self.wire.extra_linger_s = limits.GRPC_SEND_TIMEOUT_S
-        self._set_timer("age", self.shared.listener.connection_grace_s, self.wire.abort)
-
-    def go_away(self, within_s: float) -> None:
-        """Ask the client to reconnect, and close the connection after its last call.
-
-        New calls are accepted until a ping ack proves that the client has seen the GOAWAY, but for at most `within_s`
-        (RFC 9113 §6.8).
-        """
-        self.wire.extra_linger_s = 0.0  # A shutdown does not wait for it.
-        if not self._is_serving:
-            self.wire.close()
-            return
-        self._set_timer("leave", within_s, self._reject_new_calls)
-        if self._is_leaving:
-            return
-        self._is_leaving = True
+    def _send_goaway_and_ping(self) -> None:
         try:
             self.session.begin_graceful_shutdown()
             self.wire.write(self.session.send(_WRITE_BYTES))  # The ping would overtake it.
-            self.session.ping(_GOAWAY_PING, is_ack=False)
+            self.session.ping(GOAWAY_PING, is_ack=False)
         except Exception as error:  # noqa: BLE001 - the other connections must still be told
             self._close_on_error(error)
         self.request_flush()
 
-    def _reject_new_calls(self) -> None:
-        if (timer := self._timers.pop("leave", None)) is not None:
-            timer.cancel()
-            self.session.go_away(ErrorCode.NO_ERROR, b"")
-            self.request_flush()
+    def _close_after_last_call(self) -> None:
+        self.session.go_away(ErrorCode.NO_ERROR, b"")
+        self.request_flush()

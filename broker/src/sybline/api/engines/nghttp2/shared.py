@@ -1,19 +1,17 @@
 """State shared by the connections of one port: handlers, open calls, timers and scheduled socket flushes."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
 import grpc
 
+from sybline.api.engines.client_connection import Port
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.nghttp2.compression import Decompressor
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES
 from sybline.api.engines.nghttp2.timers import CoarseTimers
-from sybline.util.port_slots import PortUsage
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
-from sybline.util.turn_budget import ConnectionWorkQueue
 
 
 class MethodRoute(NamedTuple):
@@ -28,15 +26,12 @@ class _CallDetails(NamedTuple):
     invocation_metadata: tuple[()] = ()
 
 
-class PortState:
+class PortState(Port):
     """The state shared by all connections of one gRPC port."""
 
     def __init__(self, listener: Listener) -> None:
-        self.listener = listener
-        self.loop = asyncio.get_running_loop()
+        super().__init__(listener)
         self.warnings = RateLimitedWarnings()
-        self.lane = ConnectionWorkQueue()
-        self.usage = PortUsage("gRPC connections", listener.connections_max)
         self.timers = CoarseTimers()
         self.decompressor = Decompressor(listener.request_bytes_max)
         self.calls: set[object] = set()  # A call counts until its stream is closed and its handler has ended.
