@@ -2,14 +2,17 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"log"
-	"math/rand/v2"
-	"sync"
+	mathrand "math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -20,127 +23,91 @@ import (
 const (
 	silence   = 5 * time.Second // a member that is silent for this long is left
 	retryTime = time.Minute     // how long a call is retried
+	login     = mq.MQEndpoints_Login_FullMethodName
 )
 
-// Broker is a session with the cluster, which is valid on every member.
+// Broker is a session with the cluster, which all goroutines of a program share.
 type Broker struct {
-	addresses   []string
-	first       int
+	members     []*grpc.ClientConn
 	credentials *mq.Credentials
-	open        context.Context // it ends with close
-	cancel      context.CancelFunc
-
-	lock   sync.Mutex // for the rest
-	member *grpc.ClientConn
-	turn   int
-	token  string
+	turn        atomic.Int64
+	token       atomic.Value
 }
 
-// An attempt makes one call. Its context has the token and a deadline.
-type attempt func(ctx context.Context, member *grpc.ClientConn) error
-
-// login opens a session, and keeps its token valid until close.
-func login(addresses []string, username, password string) (b *Broker, err error) {
-	b = &Broker{addresses: addresses, first: rand.N(len(addresses))}
-	b.credentials = &mq.Credentials{Username: username, Password: password}
-	b.open, b.cancel = context.WithCancel(context.Background())
-	if b.member, err = b.connect(0); err != nil {
-		return nil, err
+// Login opens a session, and keeps its token valid.
+func Login(ctx context.Context, addresses []string, username, password string) (*Broker, error) {
+	b := &Broker{credentials: &mq.Credentials{Username: username, Password: password}}
+	for _, address := range addresses {
+		member, err := connect(address)
+		if err != nil {
+			return nil, err
+		}
+		b.members = append(b.members, member)
 	}
-	if err := b.authenticate(); err != nil {
-		b.member.Close()
+	b.turn.Store(mathrand.Int64N(int64(len(addresses))))
+	if err := b.Call(ctx, login, b.credentials, &mq.Status{}); err != nil {
 		return nil, err
 	}
 	go b.renew()
 	return b, nil
 }
 
-// connect opens a new connection. Consecutive turns lead to different addresses.
-func (b *Broker) connect(turn int) (*grpc.ClientConn, error) {
-	return grpc.NewClient(b.addresses[(b.first+turn)%len(b.addresses)],
+func connect(address string) (*grpc.ClientConn, error) {
+	return grpc.NewClient(address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: silence}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 }
 
-func (b *Broker) authenticate() error {
-	return b.retry(false, func(ctx context.Context, member *grpc.ClientConn) error {
-		var header metadata.MD
-		_, err := mq.NewMQEndpointsClient(member).Login(ctx, b.credentials, grpc.Header(&header))
-		if err == nil {
-			b.lock.Lock()
-			defer b.lock.Unlock()
-			b.token = header.Get("syb-token")[0]
-		}
-		return err
-	})
-}
-
 func (b *Broker) renew() {
-	for b.open.Err() == nil {
-		wait := silence
-		err := b.call(func(ctx context.Context, member *grpc.ClientConn) error {
-			response, err := sybline.NewAccountsClient(member).RenewSession(ctx, &sybline.RenewSessionRequest{})
-			if err == nil {
-				wait = time.Duration(response.TokenEndsInMs/3) * time.Millisecond
-			}
-			return err
-		})
-		if err != nil && b.open.Err() == nil {
-			log.Print("renewal failed: ", err)
-		}
-		time.Sleep(wait)
+	request, response := &sybline.RenewSessionRequest{}, &sybline.RenewSessionResponse{}
+	wait := silence
+	if err := b.Call(context.Background(), sybline.Accounts_RenewSession_FullMethodName, request, response); err != nil {
+		log.Print("not renewed: ", err)
+	} else {
+		wait = time.Duration(response.TokenEndsInMs/3) * time.Millisecond
 	}
+	time.AfterFunc(wait, b.renew)
 }
 
-// signed returns a context that authenticates calls with this session.
-func (b *Broker) signed() context.Context {
-	b.lock.Lock()
-	defer b.lock.Unlock()
-	return metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+b.token)
+// Publish returns when a message is fsynced on a majority of members. Its retries are deduplicated.
+func (b *Broker) Publish(ctx context.Context, message *sybline.PublishMessageRequest) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, "syb-idempotency-key", rand.Text())
+	return b.Call(ctx, sybline.Messaging_PublishMessage_FullMethodName, message, &sybline.PublishMessageResponse{})
 }
 
-// call runs an attempt on one member after the other, until it succeeds or the time is up.
-func (b *Broker) call(try attempt) error { return b.retry(true, try) }
-
-func (b *Broker) retry(mayLogIn bool, try attempt) error {
+// Call makes a unary call on one member after the other, until it succeeds or the time is up.
+func (b *Broker) Call(ctx context.Context, method string, request, response any) error {
 	for end := time.Now().Add(retryTime); ; {
-		b.lock.Lock()
-		member := b.member
-		b.lock.Unlock()
-		ctx, cancel := context.WithTimeout(b.signed(), silence)
-		err := try(ctx, member)
+		var header metadata.MD
+		turn := b.turn.Load()
+		attempt, cancel := context.WithTimeout(b.sign(ctx), silence)
+		err := b.member(turn).Invoke(attempt, method, request, response, grpc.Header(&header))
 		cancel()
-		if err == nil || time.Now().After(end) || b.open.Err() != nil {
+		if err == nil && method == login {
+			b.token.Store(header.Get("syb-token")[0])
+		}
+		if err == nil || ctx.Err() != nil || time.Now().After(end) {
 			return err
 		}
-		if err := b.recover(err, mayLogIn); err != nil {
+		if err := b.recover(err, method); err != nil {
 			return err
 		}
-		if err := b.leave(member); err != nil {
-			return err
-		}
+		b.turn.CompareAndSwap(turn, turn+1)
 	}
 }
 
-// leave moves on to the next address, unless another caller has done that already.
-func (b *Broker) leave(member *grpc.ClientConn) error {
-	b.lock.Lock()
-	defer b.lock.Unlock()
-	if member != b.member {
-		return nil
-	}
-	b.turn++
-	next, err := b.connect(b.turn)
-	if err == nil {
-		b.member = next
-		member.Close()
-	}
-	return err
+func (b *Broker) member(turn int64) *grpc.ClientConn { return b.members[turn%int64(len(b.members))] }
+
+func (b *Broker) sign(ctx context.Context) context.Context {
+	token, _ := b.token.Load().(string)
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
 
-// recover prepares the next attempt after an error. It returns an error if that is not retryable.
-func (b *Broker) recover(err error, mayLogIn bool) error {
-	isExpired := status.Code(err) == codes.Unauthenticated && mayLogIn
+// recover prepares the retry of a method, or returns its error if that is not retryable.
+func (b *Broker) recover(err error, method string) error {
+	isExpired := status.Code(err) == codes.Unauthenticated && method != login
 	switch status.Code(err) {
 	case codes.Unavailable, codes.ResourceExhausted, codes.Aborted:
 	case codes.Unknown, codes.Internal, codes.Canceled, codes.DeadlineExceeded: // how gRPC reports a broken connection
@@ -152,19 +119,7 @@ func (b *Broker) recover(err error, mayLogIn bool) error {
 	log.Print("retrying after ", err)
 	time.Sleep(500 * time.Millisecond)
 	if isExpired {
-		return b.authenticate()
+		return b.Call(context.Background(), login, b.credentials, &mq.Status{})
 	}
 	return nil
-}
-
-func (b *Broker) close() {
-	b.cancel()
-	err := b.call(func(ctx context.Context, member *grpc.ClientConn) error {
-		defer member.Close()
-		_, err := mq.NewMQEndpointsClient(member).LogOut(ctx, &mq.LogOutRequest{})
-		return err
-	})
-	if err != nil {
-		log.Print("the session expires by itself: ", err)
-	}
 }

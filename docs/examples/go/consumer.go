@@ -4,12 +4,15 @@ import (
 	"context"
 	"crypto/rand"
 	"io"
+	"iter"
 	"log"
 	"maps"
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"example.com/orders/sybline"
 )
@@ -23,33 +26,29 @@ const (
 type Handler func(body []byte, headers map[string]string) error
 
 type job struct {
-	id         uint64
-	err        error
-	isFinished bool
-	request    uint64 // the request that has its ack or nack, or 0
+	result  sybline.ConsumeRequest // its ack or nack
+	request uint64                 // the number of the request that has the result, or 0 while it runs
 }
 
 // One goroutine owns a consumer. Handlers only send their jobs to finished.
 type consumer struct {
-	stop     context.Context
+	ctx      context.Context
 	handle   Handler
-	first    *sybline.ConsumeRequest // the first request of the next call
-	held     map[uint64]*job         // from their delivery until their ack or nack is stored
-	running  int
 	finished chan *job
-	closers  []func()                      // calls stay open until a later one has resumed: closing them requeues their messages
-	current  sybline.Streams_ConsumeClient // the call that takes acks, if there is one
-	requests uint64                        // on that call
+	first    *sybline.ConsumeRequest       // the first request of each call
+	held     map[uint64]*job               // by message id, from their delivery until their ack or nack is stored
+	owner    sybline.Streams_ConsumeClient // the call that has their leases: it stays open until another one has resumed
+	requests uint64                        // sent on that call
 }
 
-// consume passes messages to a handler. Once ctx is done, it finishes the running handlers and returns.
-func (b *Broker) consume(ctx context.Context, queue string, handle Handler) error {
-	c := &consumer{stop: ctx, handle: handle, held: map[uint64]*job{}, finished: make(chan *job, concurrency)}
+// Consume passes messages to a handler. Once ctx is done, it finishes the running handlers and returns.
+func (b *Broker) Consume(ctx context.Context, queue string, handle Handler) error {
+	c := &consumer{ctx: ctx, handle: handle, finished: make(chan *job, concurrency), held: map[uint64]*job{}}
 	c.first = &sybline.ConsumeRequest{Queue: queue, Subscription: rand.Text()}
-	defer func() { c.closeCalls(len(c.closers)) }()
-	for turn := 0; !c.isDone(); turn++ {
-		if err := c.receive(b, turn); err != nil {
-			if err := b.recover(err, true); err != nil {
+	defer c.setOwner(nil)
+	for turn := b.turn.Load(); !c.isDone(); turn++ {
+		if err := c.receive(b, b.member(turn).Target()); err != io.EOF {
+			if err := b.recover(err, "Consume"); err != nil {
 				return err
 			}
 		}
@@ -57,152 +56,142 @@ func (b *Broker) consume(ctx context.Context, queue string, handle Handler) erro
 	return nil
 }
 
-func (c *consumer) isDone() bool { return c.stop.Err() != nil && c.running == 0 && len(c.held) == 0 }
+func (c *consumer) isDone() bool { return c.ctx.Err() != nil && len(c.held) == 0 }
 
-// receive opens a call, and uses it until it ends, fails or falls silent.
-func (c *consumer) receive(b *Broker, turn int) error {
-	member, err := b.connect(turn)
+func (c *consumer) setOwner(call sybline.Streams_ConsumeClient) {
+	if c.owner != nil {
+		c.owner.CloseSend() // messages that were not started are requeued without a failed attempt
+	}
+	c.owner = call
+}
+
+// receive opens a call, and uses it until it ends with io.EOF, fails or falls silent.
+func (c *consumer) receive(b *Broker, address string) error {
+	member, err := connect(address)
 	if err != nil {
 		return err
 	}
-	connecting := time.AfterFunc(silence, func() { member.Close() })
-	call, err := sybline.NewStreamsClient(member).Consume(metadata.AppendToOutgoingContext(b.signed(), "syb-resumable", "true"))
-	connecting.Stop()
+	var finished chan *job // nil until the call has resumed
+	left := make(chan struct{})
+	defer func() {
+		close(left)
+		if finished == nil {
+			member.Close()
+		}
+	}()
+	ctx := metadata.AppendToOutgoingContext(b.sign(context.Background()), "syb-resumable", "true")
+	call, err := sybline.NewStreamsClient(member).Consume(ctx)
 	if err != nil {
-		member.Close()
 		return err
 	}
-	c.closers = append(c.closers, func() {
-		call.CloseSend()
-		time.AfterFunc(silence, func() { member.Close() })
-	})
 	if resume := c.first.Resume; resume != nil {
 		resume.Attempt = resume.Attempt%32_767 + 1
 		resume.Held = &sybline.MessageRanges{Ids: slices.Collect(maps.Keys(c.held))}
 	}
 	call.Send(c.first) // if a Send fails, Recv returns the reason
 
-	responses, failed, left := make(chan *sybline.ConsumeResponse), make(chan error, 1), make(chan struct{})
-	defer func() { c.current = nil; close(left) }()
+	responses, failed := make(chan *sybline.ConsumeResponse), make(chan error, 1)
 	go func() {
 		defer member.Close()
-		for {
-			response, err := call.Recv()
-			if err != nil {
-				failed <- err
-				return
-			}
+		response, err := call.Recv()
+		for ; err == nil; response, err = call.Recv() {
 			select {
 			case responses <- response:
 			case <-left:
 			}
 		}
+		failed <- err
 	}()
-	silent, keepalives := time.NewTimer(silence), time.Tick(keepaliveInterval)
-	for {
+	var keepalives <-chan time.Time
+	for silent := time.NewTimer(silence); ; {
 		select {
 		case response := <-responses:
 			silent.Reset(silence)
 			if response.Session != nil {
 				c.adopt(call, response.Session)
+				finished, keepalives = c.finished, time.Tick(keepaliveInterval)
 			}
 			c.deliver(response)
 			if c.isDone() {
-				c.current = nil
-				call.CloseSend() // messages that were not started are requeued without a failed attempt
+				c.setOwner(nil)
 			} else if response.Ending {
-				return nil
+				return io.EOF
 			}
-		case job := <-c.finished:
-			c.running--
-			job.isFinished = true
-			c.settle(job, 1)
+		case job := <-finished:
+			job.request = c.send(&job.result, 1)
 		case <-keepalives:
-			c.send(&sybline.ConsumeRequest{Keepalive: true})
+			c.send(&sybline.ConsumeRequest{Keepalive: true}, 0)
 		case <-silent.C:
-			log.Print("leaving a silent member")
-			return nil
+			return status.Error(codes.DeadlineExceeded, "the member is silent")
 		case err := <-failed:
-			c.closers = c.closers[:len(c.closers)-1]
-			if err == io.EOF {
-				return nil
-			}
 			return err
 		}
 	}
 }
 
-// adopt continues on a call that has sent its first response.
+// adopt continues on a call that has taken over the leases, and repeats the acks and nacks that were not stored.
 func (c *consumer) adopt(call sybline.Streams_ConsumeClient, session *sybline.ConsumerSession) {
-	c.current, c.requests, c.first.Resume = call, 1, &sybline.Resume{Session: session.Id}
-	c.closeCalls(len(c.closers) - 1)
-	kept := map[uint64]*job{} // the others have their acks stored, or have lost their leases
-	eachMessage(session.Kept.GetIds(), session.Kept.GetCounts(), func(id uint64, _ int) { kept[id] = c.held[id] })
-	c.held = kept
-	for _, job := range kept {
-		if job.isFinished {
-			c.settle(job, 0)
+	c.setOwner(call)
+	c.requests, c.first.Resume = 1, &sybline.Resume{Session: session.Id}
+	kept, credit := maps.Collect(expand(session.Kept.GetIds(), session.Kept.GetCounts())), uint32(concurrency)
+	for id, job := range c.held {
+		if job.request == 0 {
+			credit--
+		} else if _, isKept := kept[id]; isKept {
+			job.request = c.send(&job.result, 0)
+		} else {
+			delete(c.held, id)
 		}
 	}
-	c.send(&sybline.ConsumeRequest{Credit: uint32(concurrency - c.running)})
-}
-
-func (c *consumer) closeCalls(count int) {
-	for _, closeCall := range c.closers[:count] {
-		closeCall()
-	}
-	c.closers = c.closers[count:]
+	c.send(&sybline.ConsumeRequest{}, credit)
 }
 
 func (c *consumer) deliver(response *sybline.ConsumeResponse) {
 	maps.DeleteFunc(c.held, func(_ uint64, job *job) bool { return job.request > 0 && job.request <= response.Answered })
-	if c.stop.Err() != nil {
+	if c.ctx.Err() != nil {
 		return
 	}
 	bodies := response.Bodies
-	eachMessage(response.Ids, response.Counts, func(id uint64, row int) {
-		job, size := &job{id: id}, response.Sizes[row]
-		body, headers := bodies[:size:size], column(response.Headers, int(column(response.HeaderNumbers, row, 0)), nil)
-		bodies, c.held[id] = bodies[size:], job
-		c.running++
-		go func() {
-			if job.err = c.handle(body, maps.Clone(headers.GetTexts())); job.err != nil {
-				log.Printf("message %d is nacked: %v", id, job.err)
-			}
-			c.finished <- job
-		}()
-	})
+	for id, row := range expand(response.Ids, response.Counts) {
+		size, headers := response.Sizes[row], column(response.Headers, int(column(response.HeaderNumbers, row, 0)), nil)
+		c.held[id] = &job{}
+		go c.run(c.held[id], id, bodies[:size:size], maps.Clone(headers.GetTexts()))
+		bodies = bodies[size:]
+	}
 }
 
-func (c *consumer) settle(job *job, credit uint32) {
-	request, ids := &sybline.ConsumeRequest{Credit: credit}, &sybline.MessageRanges{Ids: []uint64{job.id}}
-	switch {
-	case c.held[job.id] != job: // its lease was lost
-	case job.err == nil:
-		request.Done = ids
-	default:
-		request.Returned = ids
+func (c *consumer) run(job *job, id uint64, body []byte, headers map[string]string) {
+	if err := c.handle(body, headers); err != nil {
+		log.Printf("message %d is nacked: %v", id, err)
+		job.result.Returned = &sybline.MessageRanges{Ids: []uint64{id}}
+	} else {
+		job.result.Done = &sybline.MessageRanges{Ids: []uint64{id}}
 	}
-	job.request = c.send(request)
+	c.finished <- job
 }
 
-// send returns the number of the request, or 0 if there is no call to send it on.
-func (c *consumer) send(request *sybline.ConsumeRequest) uint64 {
-	if c.current == nil {
-		return 0
-	}
-	if c.stop.Err() != nil {
+// send returns the number of the request.
+func (c *consumer) send(request *sybline.ConsumeRequest, credit uint32) uint64 {
+	request.Credit = credit
+	if c.ctx.Err() != nil {
 		request.Credit = 0
 	}
-	c.current.Send(request)
+	if c.owner != nil {
+		c.owner.Send(request)
+	}
 	c.requests++
 	return c.requests
 }
 
-func eachMessage(ids []uint64, counts []uint32, visit func(id uint64, row int)) {
-	for row, first := range ids {
-		for place := range uint64(column(counts, row, 1)) {
-			visit(first+place, row)
+// expand yields the id and the row of each message.
+func expand(ids []uint64, counts []uint32) iter.Seq2[uint64, int] {
+	return func(yield func(uint64, int) bool) {
+		for row, first := range ids {
+			for n := range uint64(column(counts, row, 1)) {
+				if !yield(first+n, row) {
+					return
+				}
+			}
 		}
 	}
 }

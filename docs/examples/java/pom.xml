@@ -53,12 +53,13 @@
         <configuration>
           <protocVersion>${protobuf.version}</protocVersion>
           <sourceDirectories>
-            <sourceDirectory>../../../proto/sybline/v1</sourceDirectory>
+            <sourceDirectory>../../../proto</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <include>mq.proto</include>
-            <include>accounts.proto</include>
-            <include>streams.proto</include>
+            <include>sybline/v1/mq.proto</include>
+            <include>sybline/v1/accounts.proto</include>
+            <include>sybline/v1/messaging.proto</include>
+            <include>sybline/v1/streams.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>

@@ -1,4 +1,4 @@
-"""A proxy in front of a member. It loses the first confirms and then breaks the stream, which programs must survive."""
+"""A proxy in front of a member. It loses the response to the first publish, which programs must survive."""
 
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -12,20 +12,22 @@ from tests.support.channels import open_channel
 from tests.support.client import Metadata
 from tests.support.cluster import CHANNEL_OPTIONS
 
-PUBLISH, CONSUME = "/sybline.v1.Streams/Publish", "/sybline.v1.Streams/Consume"
+PUBLISH, CONSUME = "/sybline.v1.Messaging/PublishMessage", "/sybline.v1.Streams/Consume"
 
 
 class LossyMember(grpc.GenericRpcHandler):
-    """Forwards every call. The first publish stream breaks when its first messages are stored, before the confirms."""
+    """Forwards every call. The first publish fails although its message is stored."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
-        self.streams: Counter[str] = Counter()  # opened so far, by method
+        self.calls: Counter[str] = Counter()  # begun so far, by method
         self.keepalives = 0
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         """Return the handler of any method; it sees bytes."""
         method = handler_call_details.method
+        self.calls[method] += 1
+        is_first = self.calls[method] == 1
 
         async def call(request: bytes, context: Any) -> bytes:
             forwarded = self._channel.unary_unary(method)(request, metadata=_session(context))
@@ -33,26 +35,25 @@ class LossyMember(grpc.GenericRpcHandler):
                 response = await forwarded
             except grpc.aio.AioRpcError as error:
                 await context.abort(error.code(), error.details())
+            if method == PUBLISH and is_first:
+                await context.abort(grpc.StatusCode.UNAVAILABLE, "the confirm was lost")
             headers = await forwarded.initial_metadata()
             await context.send_initial_metadata([each for each in headers if each[0].startswith("syb-")])
             return response
 
         async def stream(requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-            self.streams[method] += 1
-            is_first = self.streams[method] == 1
-            requests = self._count_keepalives(requests) if method == CONSUME else requests
-            forwarded = self._channel.stream_stream(method)(requests, metadata=_session(context))
+            forwarded = self._channel.stream_stream(method)(
+                self._count_keepalives(requests), metadata=_session(context)
+            )
             try:
                 async for response in forwarded:
-                    if method == PUBLISH and is_first:
-                        await context.abort(grpc.StatusCode.UNAVAILABLE, "the confirm was lost")
                     yield response
             except grpc.aio.AioRpcError as error:
                 await context.abort(error.code(), error.details())
             finally:
                 forwarded.cancel()
 
-        if method in (PUBLISH, CONSUME):
+        if method == CONSUME:
             return grpc.stream_stream_rpc_method_handler(stream)
         return grpc.unary_unary_rpc_method_handler(call)
 
@@ -63,7 +64,7 @@ class LossyMember(grpc.GenericRpcHandler):
 
 
 def _session(context: Any) -> Metadata:
-    return tuple(each for each in context.invocation_metadata() if each[0] in ("authorization", "syb-resumable"))
+    return tuple(each for each in context.invocation_metadata() if each[0].startswith(("authorization", "syb-")))
 
 
 @asynccontextmanager

@@ -41,7 +41,7 @@ AGE_S, TOKEN_S = 4, 20
 ADDRESSES = "localhost:2221,localhost:2222,localhost:2223"
 TOOLS = {"go": "go", "java": "mvn", "node": "npm"}
 LEDGERS = {  # Where each program of `ledger/` goes, what else builds it, and what runs it.
-    "go": ("ledger.go", "go build -o ledger ledger.go broker.go consumer.go publisher.go", "./ledger"),
+    "go": ("ledger.go", "go build -o ledger ledger.go broker.go consumer.go", "./ledger"),
     "java": ("src/main/java/Ledger.java", "", "mvn -q exec:java -Dexec.mainClass=Ledger"),
     "node": ("ledger.js", "", "node ledger.js"),
 }
@@ -70,7 +70,7 @@ class Program:
 
     def entries(self, kind: str) -> list[str]:
         """Return the second word of each line that begins with this one."""
-        return re.findall(rf"^{kind} (\S+)\n", self.text, flags=re.MULTILINE)
+        return re.findall(rf"^{kind} (\S+)\s", self.text, flags=re.MULTILINE)
 
     async def until(self, condition: Callable[[], object], what: str) -> None:
         await wait_for(lambda: condition() or self.process.poll() is not None, what=what, deadline_s=RUN_S, poll_s=0.1)
@@ -121,7 +121,7 @@ def build(name: str, root: Path) -> Example:
     """Copy an example and its ledger program beside the .proto files, and build both."""
     if shutil.which(TOOLS[name]) is None:
         needs.missing(f"the program in docs/examples/{name} needs {TOOLS[name]}")
-    (root / "proto").symlink_to(ROOT / "proto")
+    shutil.copytree(ROOT / "proto", root / "proto")  # Maven follows no link to it.
     directory, port = root / "docs" / "examples" / name, free_port()
     shutil.copytree(
         ROOT / "docs/examples" / name, directory, ignore=shutil.ignore_patterns("node_modules", "target", "sybline")
@@ -143,7 +143,7 @@ def build(name: str, root: Path) -> Example:
 
 
 @pytest.mark.parametrize("name", TOOLS)
-async def test_example_program_handles_each_message_once_despite_broken_grpc_streams(
+async def test_example_program_handles_each_message_once_despite_a_lost_confirm_and_aged_calls(
     built: Callable[[str], Example], tmp_path: Path, name: str
 ) -> None:
     example = built(name)
@@ -156,19 +156,18 @@ async def test_example_program_handles_each_message_once_despite_broken_grpc_str
             with running(
                 f"exec {example.command}", example.directory, example.environment, tmp_path / "out"
             ) as program:
-                await program.until(lambda: "10000" in program.entries("handled"), "all orders")
-                opened = member.streams[CONSUME]
-                await program.until(lambda: member.keepalives and member.streams[CONSUME] > opened, "another stream")
-                orders = [mq_pb2.MessageInfo(routingKey="orders", data=b"one more")] * MORE
+                await program.until(lambda: "reminder" in program.entries("handled"), "the reminder")
+                opened = member.calls[CONSUME]
+                await program.until(lambda: member.keepalives and member.calls[CONSUME] > opened, "another stream")
+                orders = [mq_pb2.MessageInfo(routingKey="orders", data=b"more")] * MORE
                 await root.call("SubmitBatchedMessages", mq_pb2.BatchMessages(messages=orders))
-                await program.until(lambda: "11000" in program.entries("handled"), "the others")
+                await program.until(lambda: program.entries("handled").count("more") >= MORE, "the others")
                 program.process.send_signal(signal.SIGTERM)
                 assert await program.wait() in (0, 128 + signal.SIGTERM), program.text  # Java always ends so
             assert await root.drain("orders") == []
-    assert program.entries("published") == ["10000"]
-    assert program.entries("handled") == [str(number) for number in range(1_000, 11_001, 1_000)]
-    reminders = re.findall(r"^reminder (.*)", program.text, flags=re.MULTILINE)
-    assert reminders == ["stored: true", "stored: false", "for acme"]
+    assert Counter(program.entries("handled")) == {"order": 100, "reminder": 1, "more": MORE}
+    assert len(set(re.findall(r"^handled order (\d+)", program.text, flags=re.MULTILINE))) == 100
+    assert re.search(r"^handled reminder .*customer.*acme", program.text, flags=re.MULTILINE)
     assert "the confirm was lost" in program.text
 
 
@@ -191,7 +190,7 @@ async def find_consumers_member(cluster: Cluster, *, besides: Member | None = No
 async def find_publishers_member(cluster: Cluster) -> Member:
     async def count(member: int) -> float:
         series = await cluster.metrics(member)
-        return sum(value for name, value in series.items() if re.match(r'grpc_server_started_total.*"Publish"', name))
+        return sum(value for name, value in series.items() if re.match(r"grpc_server_started_total.*Publish", name))
 
     async def find() -> Member | None:
         return next(iter([cluster[each] for each in cluster.members if await count(each) > before[each] + 3]), None)
@@ -263,10 +262,12 @@ await consume(broker, 'jobs', new AbortController().signal, async (body) => {
 """
 
 
+@pytest.mark.parametrize("engine", ["nghttp2", "grpcio"])
 async def test_node_example_of_release_0_10_runs_a_long_job_once_and_then_reconnects(
-    built: Callable[[str], Example], tmp_path: Path
+    built: Callable[[str], Example], tmp_path: Path, engine: str
 ) -> None:
-    require_nghttp2()
+    if engine == "nghttp2":
+        require_nghttp2()
     example, directory = built("node"), tmp_path / "docs/examples/node"
     files = subprocess.run(
         ["git", "archive", TENTH, "docs/examples/node", "proto"], cwd=ROOT, check=True, capture_output=True
@@ -274,7 +275,7 @@ async def test_node_example_of_release_0_10_runs_a_long_job_once_and_then_reconn
     subprocess.run(["tar", "-x"], cwd=tmp_path, input=files.stdout, check=True)
     (directory / "node_modules").symlink_to(example.directory / "node_modules")
     (directory / "worker.js").write_text(RELEASED_WORKER)
-    settings = {"SYBLINE_GRPC__CONNECTION_AGE_S": "3", "SYBLINE_GRPC__ENGINE": "nghttp2"}
+    settings = {"SYBLINE_GRPC__CONNECTION_AGE_S": "3", "SYBLINE_GRPC__ENGINE": engine}
     with Cluster(tmp_path / "cluster", members=1, settings=settings) as cluster:
         await cluster.start_and_wait()
         async with await logged_in(cluster[1].address) as root:

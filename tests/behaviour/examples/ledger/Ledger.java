@@ -1,9 +1,10 @@
 import com.google.protobuf.ByteString;
+import io.grpc.StatusException;
 import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import sybline.v1.MessagingOuterClass.PublishMessageRequest;
 
 /** Publishes and consumes with the example's files until its input ends, and prints what happens. */
 public final class Ledger {
@@ -15,17 +16,21 @@ public final class Ledger {
       stopped.countDown();
       return null;
     });
-    try (var broker = new Broker(System.getenv("ADDRESSES"), "sybline", System.getenv("SYB_PASSWORD"))) {
-      var publisher = new Publisher(broker);
+    try {
+      var broker = new Broker(System.getenv("ADDRESSES"), "sybline", System.getenv("SYB_PASSWORD"));
       var callers = new ArrayList<Future<?>>();
       for (int each = 0; each < 7; each++) {
         int caller = each;
         callers.add(threads.submit(() -> {
           for (int number = 0; stopped.getCount() > 0; number++) {
             var body = caller + "-" + number;
-            var bodies = List.of(ByteString.copyFromUtf8(body));
-            var result = publisher.publish(caller == 0 ? "nowhere" : "jobs", bodies, Publisher.Options.NONE);
-            System.out.println(result.handle((stored, error) -> error == null ? "confirmed " : "failed ").get() + body);
+            var message = PublishMessageRequest.newBuilder().setRoutingKey(caller == 0 ? "nowhere" : "jobs");
+            try {
+              broker.publish(message.setBody(ByteString.copyFromUtf8(body)).build());
+              System.out.println("confirmed " + body);
+            } catch (StatusException error) {
+              System.out.println("failed " + body);
+            }
             Thread.sleep(100);
           }
           return null;

@@ -13,23 +13,24 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"example.com/orders/sybline"
 )
 
 func main() {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() { io.Copy(io.Discard, os.Stdin); stop() }()
-	broker, err := login(strings.Split(os.Getenv("ADDRESSES"), ","), "sybline", os.Getenv("SYB_PASSWORD"))
+	broker, err := Login(ctx, strings.Split(os.Getenv("ADDRESSES"), ","), "sybline", os.Getenv("SYB_PASSWORD"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer broker.close()
-	publisher := newPublisher(broker)
 	var callers sync.WaitGroup
 	for caller, key := range strings.Fields("nowhere" + strings.Repeat(" jobs", 6)) {
 		callers.Go(func() {
 			for number := 0; ctx.Err() == nil; number++ {
 				body, outcome := fmt.Sprintf("%d-%d", caller, number), "confirmed"
-				if _, err := publisher.publish(context.Background(), key, [][]byte{[]byte(body)}, Options{}); err != nil {
+				message := &sybline.PublishMessageRequest{RoutingKey: key, Body: []byte(body)}
+				if err := broker.Publish(context.Background(), message); err != nil {
 					outcome = "failed"
 				}
 				fmt.Println(outcome, body)
@@ -37,7 +38,7 @@ func main() {
 			}
 		})
 	}
-	err = broker.consume(ctx, "jobs", func(body []byte, _ map[string]string) error {
+	err = broker.Consume(ctx, "jobs", func(body []byte, _ map[string]string) error {
 		fmt.Println("started", string(body))
 		switch string(body) {
 		case "bad":

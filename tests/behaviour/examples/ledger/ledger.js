@@ -3,18 +3,17 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Broker } from './broker.js';
 import { consume } from './consumer.js';
-import { Publisher } from './publisher.js';
 
 const stopping = new AbortController();
 const stopped = once(process.stdin.resume(), 'end').then(() => stopping.abort());
 const broker = new Broker(process.env.ADDRESSES, 'sybline', process.env.SYB_PASSWORD);
 await broker.login();
-const publisher = new Publisher(broker);
 
 async function call(key, caller) {
   for (let number = 0; !stopping.signal.aborted; number += 1) {
     const body = `${caller}-${number}`;
-    const outcome = await publisher.publish(key, [Buffer.from(body)]).then(() => 'confirmed', () => 'failed');
+    const message = { routingKey: key, body: Buffer.from(body) };
+    const outcome = await broker.publish(message).then(() => 'confirmed', () => 'failed');
     console.log(outcome, body);
     await pause(100);
   }
@@ -27,4 +26,3 @@ await consume(broker, 'jobs', stopping.signal, async (body) => {
   await (`${body}` === 'long' ? stopped : pause(50));
 });
 await Promise.all(callers);
-await broker.close();

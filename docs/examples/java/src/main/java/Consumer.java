@@ -1,29 +1,17 @@
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.protobuf.ByteString;
-import io.grpc.Deadline;
 import io.grpc.ManagedChannel;
 import io.grpc.Status;
 import io.grpc.StatusException;
-import io.grpc.stub.StreamObserver;
-import java.util.ArrayDeque;
-import java.util.Deque;
-import java.util.HashMap;
-import java.util.HashSet;
-import java.util.Map;
-import java.util.UUID;
-import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.CompletableFuture;
+import io.grpc.stub.BlockingClientCall;
+import java.util.*;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeoutException;
 import java.util.function.BooleanSupplier;
 import sybline.v1.StreamsGrpc;
-import sybline.v1.StreamsOuterClass.ConsumeRequest;
-import sybline.v1.StreamsOuterClass.ConsumeResponse;
-import sybline.v1.StreamsOuterClass.ConsumerSession;
-import sybline.v1.StreamsOuterClass.MessageRanges;
-import sybline.v1.StreamsOuterClass.Resume;
+import sybline.v1.StreamsOuterClass.*;
 
 /** Passes the messages of a queue to a handler. */
 final class Consumer {
@@ -36,44 +24,19 @@ final class Consumer {
   }
 
   private static final class Job {
-    Boolean succeeded; // null while it runs
-    long request = Long.MAX_VALUE; // the request that has its ack or nack
-  }
-
-  /** One consume call, on a connection of its own. Its events are responses, and then a Status. */
-  private final class Call implements StreamObserver<ConsumeResponse> {
-    final BlockingQueue<Object> events = new LinkedBlockingQueue<>(); // the credit bounds it
-    final ManagedChannel member = broker.connect(turn++);
-    final StreamObserver<ConsumeRequest> requests =
-        StreamsGrpc.newStub(Broker.withHeader(broker.signed(member), "syb-resumable", "true")).consume(this);
-    long sent = 1;
-    boolean isClosed;
-
-    @Override public void onNext(ConsumeResponse response) { events.add(response); }
-    @Override public void onError(Throwable error) { events.add(Status.fromThrowable(error)); }
-    @Override public void onCompleted() { events.add(Status.OK); }
-
-    void close() {
-      if (!isClosed) {
-        isClosed = true;
-        requests.onCompleted();
-        CompletableFuture.delayedExecutor(Broker.SILENCE_MS, MILLISECONDS).execute(member::shutdownNow);
-      }
-    }
+    ConsumeRequest.Builder result; // its ack or nack, or null while it runs
+    long request = Long.MAX_VALUE; // the number of the request that has the result
   }
 
   private final Broker broker;
   private final BooleanSupplier isStopping;
   private final Handler handler;
   private final ExecutorService threads = Executors.newCachedThreadPool();
-  private final ConsumeRequest.Builder first; // the first request of the next call
-  // Calls stay open until a later one has resumed, because closing them requeues their messages.
-  private final Deque<Call> calls = new ArrayDeque<>();
-  private int turn;
+  private final ConsumeRequest.Builder first; // the first request of each call
   // The handlers' threads share the rest, under this object's lock.
-  private final Map<Long, Job> held = new HashMap<>(); // from their delivery until their ack or nack is stored
-  private int running;
-  private Call current; // the call that takes acks, if there is one
+  private final Map<Long, Job> held = new HashMap<>(); // by message id, until their ack or nack is stored
+  private BlockingClientCall<ConsumeRequest, ?> owner; // it has their leases, and is open until another call resumes
+  private long requests; // sent on that call, or 0 once it is left
 
   Consumer(Broker broker, String queue, BooleanSupplier isStopping, Handler handler) {
     this.broker = broker;
@@ -85,135 +48,154 @@ final class Consumer {
   /** Consume until `isStopping`, then finish the running handlers and return. */
   void run() throws StatusException, InterruptedException {
     try {
-      while (!isDone()) {
-        var status = receive(open());
-        if (!status.isOk()) {
-          calls.removeLast().close();
-          broker.recover(status.asException(), true);
+      for (int turn = broker.turn; !isDone(); turn++) {
+        try {
+          receive(broker.connect(turn));
+        } catch (StatusException error) {
+          broker.recover(error, false);
         }
       }
     } finally {
-      calls.forEach(Call::close);
+      setOwner(null);
       threads.shutdown();
     }
   }
 
   private synchronized boolean isDone() {
-    return isStopping.getAsBoolean() && running == 0 && held.isEmpty();
+    return isStopping.getAsBoolean() && held.isEmpty();
   }
 
-  private synchronized Call open() {
+  /** Open a call, and use it until it ends, fails or falls silent. */
+  private void receive(ManagedChannel member) throws StatusException, InterruptedException {
+    var call = StreamsGrpc.newBlockingV2Stub(member).withInterceptors(broker.sign(Map.of("syb-resumable", "true")))
+        .consume();
+    try {
+      call.write(buildFirstRequest(), Broker.SILENCE_MS, MILLISECONDS);
+      for (ConsumeResponse response; (response = read(call)) != null; ) {
+        if (response.hasSession()) {
+          adopt(call, response.getSession());
+        }
+        deliver(response);
+        if (response.getEnding() && !isDone()) {
+          return;
+        }
+      }
+    } catch (TimeoutException silent) {
+      throw Status.DEADLINE_EXCEEDED.withDescription("the member is silent").asException();
+    } finally {
+      synchronized (this) {
+        requests = 0;
+      }
+      if (call != owner) {
+        call.cancel("it has not resumed", null);
+      }
+      member.shutdown(); // once the call has ended
+    }
+  }
+
+  private synchronized ConsumeRequest buildFirstRequest() {
     if (first.hasResume()) {
       first.getResumeBuilder().setAttempt(first.getResume().getAttempt() % 32_767 + 1)
           .setHeld(MessageRanges.newBuilder().addAllIds(held.keySet()));
     }
-    calls.add(new Call());
-    calls.getLast().requests.onNext(first.build());
-    return calls.getLast();
+    return first.build();
   }
 
-  /** Use a call until it ends, fails or falls silent. */
-  private Status receive(Call call) throws InterruptedException {
+  private ConsumeResponse read(BlockingClientCall<?, ConsumeResponse> call)
+      throws StatusException, InterruptedException, TimeoutException {
     try {
-      for (var silent = Deadline.after(Broker.SILENCE_MS, MILLISECONDS); !silent.isExpired();) {
-        var event = call.events.poll(Math.min(KEEPALIVE_MS, silent.timeRemaining(MILLISECONDS) + 1), MILLISECONDS);
-        if (event instanceof Status status) {
-          return status;
-        } else if (event instanceof ConsumeResponse response) {
-          silent = Deadline.after(Broker.SILENCE_MS, MILLISECONDS);
-          if (response.hasSession()) {
-            adopt(call, response.getSession());
-          }
-          deliver(response);
-          if (isDone()) {
-            call.close(); // messages that were not started are requeued without a failed attempt
-          } else if (response.getEnding()) {
-            return Status.OK;
-          }
-        } else {
-          send(ConsumeRequest.newBuilder().setKeepalive(true), 0);
-        }
-      }
-      System.err.println("leaving a silent member");
-      return Status.OK;
-    } finally {
-      synchronized (this) {
-        current = null;
-      }
+      return call.read(KEEPALIVE_MS, MILLISECONDS);
+    } catch (TimeoutException idle) {
+      send(ConsumeRequest.newBuilder().setKeepalive(true), 0);
+      return call.read(Broker.SILENCE_MS - KEEPALIVE_MS, MILLISECONDS);
     }
   }
 
-  /** Continue on a call that has sent its first response. */
-  private synchronized void adopt(Call call, ConsumerSession session) {
-    current = call;
+  private synchronized void setOwner(BlockingClientCall<ConsumeRequest, ?> call) {
+    if (owner != null) {
+      owner.halfClose(); // messages that were not started are requeued without a failed attempt
+    }
+    owner = call;
+    requests = call == null ? 0 : 1;
+  }
+
+  /** Continue on a call that has taken over the leases, and repeat the acks and nacks that were not stored. */
+  private synchronized void adopt(BlockingClientCall<ConsumeRequest, ?> call, ConsumerSession session) {
+    setOwner(call);
     first.setResume(Resume.newBuilder().setSession(session.getId()));
-    while (calls.size() > 1) {
-      calls.removeFirst().close();
-    }
-    var kept = new HashSet<Long>();
-    var ranges = session.getKept();
-    for (int row = 0; row < ranges.getIdsCount(); row++) {
-      for (int place = 0; place < (ranges.getCountsCount() == 0 ? 1 : ranges.getCounts(row)); place++) {
-        kept.add(ranges.getIds(row) + place);
+    var kept = expand(session.getKept().getIdsList(), session.getKept().getCountsList());
+    held.entrySet().removeIf(each -> each.getValue().result != null && !kept.containsKey(each.getKey()));
+    int credit = CONCURRENCY;
+    for (var job : held.values()) {
+      if (job.result == null) {
+        credit--;
+      } else {
+        job.request = send(job.result, 0);
       }
     }
-    held.keySet().retainAll(kept); // the others have their acks stored, or have lost their leases
-    held.forEach((id, job) -> {
-      if (job.succeeded != null) {
-        settle(id, job, 0);
-      }
-    });
-    send(ConsumeRequest.newBuilder(), CONCURRENCY - running);
+    send(ConsumeRequest.newBuilder(), credit);
   }
 
   private synchronized void deliver(ConsumeResponse response) {
     held.values().removeIf(job -> job.request <= response.getAnswered());
-    for (int row = 0, at = 0; row < response.getIdsCount() && !isStopping.getAsBoolean(); row++) {
-      // A column is omitted if all its values are the default.
-      int count = response.getCountsCount() == 0 ? 1 : response.getCounts(row);
-      int set = response.getHeaderNumbersCount() == 0 ? 0 : response.getHeaderNumbers(row);
-      Map<String, String> headers = response.getHeadersCount() == 0 ? Map.of() : response.getHeaders(set).getTextsMap();
-      for (int place = 0; place < count; place++, at += response.getSizes(row)) {
-        start(response.getIds(row) + place, response.getBodies().substring(at, at + response.getSizes(row)), headers);
+    if (!isStopping.getAsBoolean()) {
+      int at = 0;
+      for (var each : expand(response.getIdsList(), response.getCountsList()).entrySet()) {
+        int row = each.getValue();
+        int set = column(response.getHeaderNumbersList(), row, 0);
+        var headers = column(response.getHeadersList(), set, Headers.getDefaultInstance()).getTextsMap();
+        start(each.getKey(), response.getBodies().substring(at, at + response.getSizes(row)), headers);
+        at += response.getSizes(row);
       }
+    } else if (held.isEmpty()) {
+      setOwner(null);
     }
   }
 
   private void start(long id, ByteString body, Map<String, String> headers) {
     var job = new Job();
     held.put(id, job);
-    running++;
     threads.execute(() -> {
-      var succeeded = false;
+      var ids = MessageRanges.newBuilder().addIds(id);
+      var result = ConsumeRequest.newBuilder();
       try {
         handler.handle(body, headers);
-        succeeded = true;
-      } catch (Exception error) {
+        result.setDone(ids);
+      } catch (Throwable error) {
         System.err.println("message " + id + " is nacked: " + error);
-      } finally {
-        synchronized (this) {
-          running--;
-          job.succeeded = succeeded;
-          settle(id, job, 1);
-        }
+        result.setReturned(ids);
+      }
+      synchronized (this) {
+        job.result = result;
+        job.request = send(result, 1);
       }
     });
   }
 
-  private void settle(long id, Job job, int credit) {
-    var request = ConsumeRequest.newBuilder();
-    if (held.get(id) == job) { // otherwise its lease was lost
-      (job.succeeded ? request.getDoneBuilder() : request.getReturnedBuilder()).addIds(id);
+  /** Return the number of the request, or the largest number if it is not sent. */
+  private synchronized long send(ConsumeRequest.Builder request, int credit) {
+    request.setCredit(isStopping.getAsBoolean() ? 0 : credit);
+    try {
+      var isSent = requests > 0 && owner.write(request.build(), Broker.SILENCE_MS, MILLISECONDS);
+      return isSent ? ++requests : Long.MAX_VALUE;
+    } catch (StatusException | InterruptedException | TimeoutException error) {
+      return Long.MAX_VALUE; // the next read reports why the call has failed
     }
-    job.request = send(request, credit);
   }
 
-  /** Return the number of the request, or the largest number if there is no call to send it on. */
-  private synchronized long send(ConsumeRequest.Builder request, int credit) {
-    if (current == null || current.isClosed) {
-      return Long.MAX_VALUE;
+  /** Return the row of each message, by its id. */
+  private static Map<Long, Integer> expand(List<Long> ids, List<Integer> counts) {
+    var rows = new LinkedHashMap<Long, Integer>();
+    for (int row = 0; row < ids.size(); row++) {
+      for (int n = 0; n < column(counts, row, 1); n++) {
+        rows.put(ids.get(row) + n, row);
+      }
     }
-    current.requests.onNext(request.setCredit(isStopping.getAsBoolean() ? 0 : credit).build());
-    return ++current.sent;
+    return rows;
+  }
+
+  /** Return a value of a column, which is omitted if all its values are the default. */
+  private static <T> T column(List<T> values, int row, T fallback) {
+    return values.isEmpty() ? fallback : values.get(row);
   }
 }

@@ -1,62 +1,45 @@
 import MQ.MQEndpointsGrpc;
 import MQ.Mq.QueueInfo;
 import com.google.protobuf.ByteString;
-import java.time.Duration;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicInteger;
-import java.util.stream.IntStream;
+import sybline.v1.MessagingOuterClass.PublishMessageRequest;
+import sybline.v1.StreamsOuterClass.Headers;
 
-/** Publishes 10,000 orders and a reminder, then handles them until Ctrl-C or SIGTERM. */
+/** Publishes 100 orders and a reminder, then handles them until Ctrl-C or SIGTERM. */
 public final class Orders {
   public static void main(String[] arguments) throws Exception {
+    var broker = new Broker("localhost:2221,localhost:2222,localhost:2223", "sybline", System.getenv("SYB_PASSWORD"));
+    var queue = QueueInfo.newBuilder().setRoutingKey("orders").setName("orders").setSize(100_000).setRetryLimit(3);
+    broker.call(MQEndpointsGrpc.getCreateQueueMethod(), queue.build(), Map.of());
+
+    for (int n = 0; n < 100; n++) {
+      broker.publish(message("order " + n).build()); // any thread may call this
+    }
+
+    var reminder = message("reminder").setHeaders(Headers.newBuilder().putTexts("customer", "acme"))
+        .setDelayMs(2_000).setUniqueKey("remind acme").setUniqueUntil("ack").build();
+    broker.publish(reminder);
+    broker.publish(reminder); // dropped, because its unique key is taken
+
     var isStopping = new AtomicBoolean();
-    var program = Thread.currentThread();
+    var stopped = new CompletableFuture<Void>();
     Runtime.getRuntime().addShutdownHook(new Thread(() -> {
       isStopping.set(true);
-      try {
-        program.join(20_000); // Java ends when this thread does
-      } catch (InterruptedException error) {
-        Thread.currentThread().interrupt();
-      }
+      stopped.completeOnTimeout(null, 20, TimeUnit.SECONDS).join(); // Java ends when this thread does
     }));
-
-    var addresses = "localhost:2221,localhost:2222,localhost:2223";
-    try (var broker = new Broker(addresses, "sybline", System.getenv("SYB_PASSWORD"))) {
-      var queue = QueueInfo.newBuilder()
-          .setRoutingKey("orders").setName("orders").setSize(100_000).setRetryLimit(3).setHasDLQueue(true).build();
-      broker.call((member, deadline) ->
-          MQEndpointsGrpc.newBlockingV2Stub(member).withDeadline(deadline).createQueue(queue));
-
-      var publisher = new Publisher(broker);
-      var orders = IntStream.range(0, 100).mapToObj(number -> ByteString.copyFromUtf8("order " + number)).toList();
-      var results = new CompletableFuture<?>[100];
-      for (int call = 0; call < results.length; call++) {
-        results[call] = publisher.publish("orders", orders, Publisher.Options.NONE);
-      }
-      CompletableFuture.allOf(results).get();
-      System.out.println("published 10000");
-
-      var options = new Publisher.Options(Map.of("customer", "acme"), Duration.ofSeconds(2), "remind acme");
-      for (int call = 0; call < 2; call++) {
-        var isStored = publisher.publish("orders", List.of(ByteString.copyFromUtf8("reminder")), options).get();
-        System.out.println("reminder stored: " + isStored);
-      }
-
-      var handled = new AtomicInteger();
+    try {
       new Consumer(broker, "orders", isStopping::get, (body, headers) -> {
-        // If the handler throws, the message is nacked.
-        if (headers.containsKey("customer")) {
-          System.out.println(body.toStringUtf8() + " for " + headers.get("customer"));
-          return;
-        }
-        int count = handled.incrementAndGet();
-        if (count % 1_000 == 0) {
-          System.out.println("handled " + count);
-        }
+        System.out.println("handled " + body.toStringUtf8() + " " + headers); // if this throws, the message is nacked
       }).run();
+    } finally {
+      stopped.complete(null);
     }
+  }
+
+  private static PublishMessageRequest.Builder message(String body) {
+    return PublishMessageRequest.newBuilder().setRoutingKey("orders").setBody(ByteString.copyFromUtf8(body));
   }
 }
