@@ -26,6 +26,7 @@ from tests.bench.changed_jobs import changes, replacements
 from tests.bench.checkpoints import checkpoints
 from tests.bench.costs import costs
 from tests.bench.delays import delays
+from tests.bench.engines import engines
 from tests.bench.finding import finding
 from tests.bench.install import install
 from tests.bench.logins import logins
@@ -46,6 +47,7 @@ LONG_SECTIONS = {
     "changes": changes,
     "checkpoints": checkpoints,
     "delays": delays,
+    "engines": engines,
     "finding": finding,
     "install": install,
     "logins": logins,
