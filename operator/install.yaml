@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   podSelector:
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   maxUnavailable: 1
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 ---
 # Source: sybline-operator/templates/crd.yaml
@@ -142,7 +142,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.10.0
+        title: SyblineCluster 0.11.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2461,7 +2461,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.10.0
+        title: SyblineBackup 0.11.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2637,7 +2637,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.10.0
+        title: SyblineQueue 0.11.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3195,7 +3195,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.10.0
+        title: SyblineUser 0.11.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3546,7 +3546,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.10.0
+        title: SyblineVhost 0.11.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3768,7 +3768,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.10.0
+        title: SyblineExchange 0.11.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3984,7 +3984,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.10.0
+        title: SyblineBinding 0.11.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4187,7 +4187,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.10.0
+        title: SyblinePolicy 0.11.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:
@@ -4344,7 +4344,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -4369,7 +4369,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -4390,7 +4390,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4438,7 +4438,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4463,7 +4463,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4550,7 +4550,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
 subjects:
@@ -4565,7 +4565,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -4585,7 +4585,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
@@ -4601,7 +4601,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4620,7 +4620,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4638,7 +4638,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   replicas: 2
@@ -4656,7 +4656,7 @@ spec:
         app.kubernetes.io/instance: sybline-operator
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.10.0
+        app.kubernetes.io/version: 0.11.0
     spec:
       serviceAccountName: sybline-operator
       # A running reconcile finishes within its own timeouts. Then the Lease is released.
@@ -4686,7 +4686,7 @@ spec:
                     app.kubernetes.io/instance: sybline-operator
       containers:
         - name: operator
-          image: sybline-operator:0.10.0
+          image: sybline-operator:0.11.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -4695,7 +4695,7 @@ spec:
             - --log-level=info
             - --lease=sybline-operator
           env:
-            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.10.0"}
+            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.11.0"}
             - name: POD_NAME
               valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: POD_NAMESPACE
@@ -4783,7 +4783,7 @@ spec:
     # template counts, because `kubectl rollout undo` changes nothing else.
     - name: versions
       expression: >-
-        [object, oldObject].map(each, each == null ? '0.10.0'
+        [object, oldObject].map(each, each == null ? '0.11.0'
         : request.kind.kind == 'CustomResourceDefinition'
         ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue('0.0'))
         : request.kind.kind == 'Deployment'

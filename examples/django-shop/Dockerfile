@@ -1,5 +1,5 @@
 # The broker's image has Python and the package sybline. An image of your own would install sybline[celery].
-FROM sybline:0.10.0
+FROM sybline:0.11.0
 USER root
 RUN pip install --no-cache-dir --disable-pip-version-check 'celery==5.7.*' 'django==5.2.*'
 COPY shop /app/shop

@@ -66,7 +66,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.10.0
+        title: SyblineCluster 0.11.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2380,7 +2380,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.10.0
+        title: SyblineBackup 0.11.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2551,7 +2551,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.10.0
+        title: SyblineQueue 0.11.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -3104,7 +3104,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.10.0
+        title: SyblineUser 0.11.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3450,7 +3450,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.10.0
+        title: SyblineVhost 0.11.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3667,7 +3667,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.10.0
+        title: SyblineExchange 0.11.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3878,7 +3878,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.10.0
+        title: SyblineBinding 0.11.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4076,7 +4076,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.10.0
+        title: SyblinePolicy 0.11.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-member
@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-operator
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-overview
@@ -52,7 +52,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-queue
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: sybline-system
@@ -85,7 +85,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.10.0
+        app.kubernetes.io/version: 0.11.0
         team: shop
     spec:
       containers:
@@ -98,7 +98,7 @@ spec:
         - --namespace=staging
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.10.0
+          value: sybline:0.11.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -187,7 +187,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: sybline-system
@@ -221,7 +221,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     release: prometheus
     team: shop
   name: release
@@ -244,7 +244,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     release: prometheus
     team: shop
   name: release
@@ -738,7 +738,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: shop
@@ -970,7 +970,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: staging
@@ -1202,7 +1202,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: shop
@@ -1222,7 +1222,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: staging
@@ -1242,7 +1242,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release-metrics
   namespace: sybline-system
@@ -1263,7 +1263,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release-scaler
   namespace: sybline-system
@@ -1287,7 +1287,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     team: shop
   name: release
   namespace: sybline-system

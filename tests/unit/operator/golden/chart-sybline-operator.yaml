@@ -5,7 +5,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
 rules:
 - apiGroups:
@@ -235,7 +235,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: sybline-plugin
 rules:
 - apiGroups:
@@ -325,7 +325,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: sybline-plugin-backups
 rules:
 - apiGroups:
@@ -363,7 +363,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
   name: syblineclusters-edit
 rules:
@@ -402,7 +402,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
   name: syblineclusters-view
 rules:
@@ -459,7 +459,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -477,7 +477,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
   namespace: sybline-system
 spec:
@@ -497,7 +497,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.10.0
+        app.kubernetes.io/version: 0.11.0
     spec:
       affinity:
         podAntiAffinity:
@@ -518,7 +518,7 @@ spec:
         - --lease=release
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.10.0
+          value: sybline:0.11.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -529,7 +529,7 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: metadata.namespace
-        image: sybline-operator:0.10.0
+        image: sybline-operator:0.11.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -606,7 +606,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
   namespace: sybline-system
 spec:
@@ -635,7 +635,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
   namespace: sybline-system
 spec:
@@ -652,7 +652,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release-lease
   namespace: sybline-system
 rules:
@@ -679,7 +679,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release-lease
   namespace: sybline-system
 roleRef:
@@ -698,7 +698,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -718,7 +718,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release-scaler
   namespace: sybline-system
 spec:
@@ -739,7 +739,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
   name: release
   namespace: sybline-system
 ---
@@ -794,7 +794,7 @@ spec:
       in docs/operations/upgrade.md
     reason: Forbidden
   variables:
-  - expression: '[object, oldObject].map(each, each == null ? ''0.10.0'' : request.kind.kind == ''CustomResourceDefinition''
+  - expression: '[object, oldObject].map(each, each == null ? ''0.11.0'' : request.kind.kind == ''CustomResourceDefinition''
       ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : request.kind.kind == ''Deployment''
       ? string(each.spec.template.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
     name: versions
