@@ -19,6 +19,7 @@ USED: Final = {
     "sender": {
         "celery._state": "_task_stack",
         "celery.app.defaults": "_TO_OLD_KEY",
+        "celery.app.utils:Settings": "_to_keys(key) maps prefix",
         "celery:Celery": "_get_backend() send_task(name,*)",
         "celery.app.amqp:AMQP": "_create_task_sender()",
         "celery.backends.base:Backend": "store_result(task_id,result,state,*) "

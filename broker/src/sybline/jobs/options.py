@@ -67,6 +67,7 @@ class JobOptions:
         self._is_per_tenant = self._read_flag(options, "unique_per_tenant", default=callable(self._tenant))
         if options.get("unique_per_tenant") and self._unique is None:
             raise ValueError(f"{name}: unique_per_tenant needs the option unique or debounce")
+        self.has_headers = self._tenant is not None or self._unique is not None
         reads_arguments = bool(self._unique) or isinstance(self._tenant, str)
         self._may_shift = reads_arguments and may_shift_arguments(declared or function)
         if self._may_shift:

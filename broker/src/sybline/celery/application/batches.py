@@ -153,7 +153,7 @@ def find_batch(app: Any) -> OpenBatch | None:
 
 def batch_of(app: Any, task: OutgoingTask) -> OpenBatch | None:
     """Return the batch that a task joins."""
-    batch = find_batch(app)
+    batch = find_batch(app) if _batches.get() else None
     return batch if batch and (not batch.required_header or batch.required_header in task.options["headers"]) else None
 
 

@@ -17,6 +17,7 @@ from sybline.celery.application.batches import flush_batches, open_batch
 from sybline.celery.application.chords import sending_poll_last
 from sybline.celery.application.connections import establish
 from sybline.celery.application.sending import has_setup
+from sybline.celery.application.settings import read_setting
 from sybline.celery.application.task_headers import TaskHeaders, retry_cause, sent_chord
 
 # Whether `apply` stands for a send. An application may also call it, and production then sends nothing either.
@@ -106,8 +107,8 @@ def _retry(retry: Callable[..., Any], _task: Any, values: tuple[Any, ...], optio
 
 
 def _call_task(send: Callable[..., Any], task: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
-    if has_setup(task.app) and task.app.conf.task_always_eager:
-        _check_call(task.app, task.name, _by_name(patches.EAGER_TASK.parameters, values, options))
+    if has_setup(app := task.app) and read_setting(app, "task_always_eager"):
+        _check_call(app, task.name, _by_name(patches.EAGER_TASK.parameters, values, options))
     return send(*values, **options)
 
 

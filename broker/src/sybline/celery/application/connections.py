@@ -5,8 +5,8 @@ import math
 import os
 import sys
 import termios
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
 from functools import cached_property, partial
 from time import monotonic
 from typing import Any
@@ -50,13 +50,18 @@ def new_send(transport_options: dict[str, Any], *, continues_job: bool = False) 
     return Send(job_failover.read_send_timeout(transport_options.get("send_timeout")), continues_job=continues_job)
 
 
-@contextmanager
-def as_kombu_error() -> Iterator[None]:
+class _AsKombuError:
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, SendTimeoutError):
+            raise OperationalError(str(error)) from None
+
+
+def as_kombu_error() -> AbstractContextManager[None]:
     """Report a deadline with the error that callers catch. Inside the block, no retry policy knows it."""
-    try:
-        yield
-    except SendTimeoutError as error:
-        raise OperationalError(str(error)) from None
+    return _AsKombuError()
 
 
 def close_in_time(connection: Any) -> None:
@@ -124,7 +129,8 @@ class WatchedConnection(Extension):
 
     address = ""
     process = 0
-    has_just_polled = False  # Set during a publish of a batch that closely follows another.
+    has_just_polled = False  # Set during a publish that closely follows a read.
+    confirm_channel: Any = None  # That of its pipelines.
     bytes_recv: int  # py-amqp counts frames in it.
     channels: dict[int, Any]
     client_properties: dict[str, Any]

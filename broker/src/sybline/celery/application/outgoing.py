@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from amqp.exceptions import MessageNacked
 from celery.app.task import Context
@@ -14,6 +14,9 @@ from sybline.celery.application.expiry import with_expiry
 from sybline.celery.links import link_of
 from sybline.celery.send_hook import unanswered_attempts
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
+
+# The keywords of a call that continues a job. The last counts only if the running task has a successor.
+_CONTINUING: Final = ("retries", "parent_id", "replaced_task_nesting", "task_id")
 
 
 @dataclass(eq=False)
@@ -86,11 +89,12 @@ class OutgoingTask:
 
     def continued_request(self, app: Any) -> Any:
         """Return the running task's request if this is its retry, its callback, its next link or its chord's body."""
+        if not any(map(self.call.get, _CONTINUING)):  # Finding the running task takes longer.
+            return None
         if not (running := app.current_worker_task) or (request := running.request).is_eager:
             return None
         has_successor = request.chord or request.chain or running.name == "celery.chord_unlock"
-        marks = ("retries", "parent_id", "replaced_task_nesting", *(["task_id"] if has_successor else []))
-        return request if any(map(self.call.get, marks)) else None
+        return request if has_successor or any(map(self.call.get, _CONTINUING[:-1])) else None
 
     def outlasts_outage(self, app: Any) -> bool:
         """Return whether the task continues a job, and its application has left the retries of a send on."""

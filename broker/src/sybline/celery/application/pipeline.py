@@ -26,7 +26,7 @@ from sybline.client.job_producers import Producer, ProducerPool
 UNCONFIRMED_MAX: Final = 200  # It is within limits.AMQP_RESEND_WINDOW.
 UNCONFIRMED_BYTES_MAX: Final = 4 << 20
 _LARGE_BYTES: Final = 64 << 10
-_POLL_S: Final = 0.005  # py-amqp reads before each publish, which takes a twentieth of a batch's time.
+_POLL_S: Final = 0.005  # py-amqp reads before each publish, which takes a twentieth of a call's CPU time.
 
 
 class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
@@ -76,7 +76,7 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         connection, now_s = self.connection, monotonic()
         if len(message.body) > _LARGE_BYTES:
             _tolerate_slow_link(connection)
-        connection.has_just_polled = bool(self.unconfirmed) and now_s < self._next_poll_s
+        connection.has_just_polled = now_s < self._next_poll_s
         if not connection.has_just_polled:
             self._next_poll_s = now_s + _POLL_S
         try:
@@ -85,6 +85,7 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
             connection.has_just_polled = False
 
     def _on_confirm(self, is_acked: bool, tag: int, multiple: bool) -> None:
+        self._next_poll_s = monotonic() + _POLL_S  # All that the member has sent before this confirm has been read.
         for number in [each for each in self.unconfirmed if each <= tag] if multiple else [tag]:
             self.unconfirmed.pop(number)(is_acked)
 
@@ -92,6 +93,18 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         self.returned[message.properties.get("correlation_id")] = error.reply_text
         if self.on_return is not None and error.reply_code != NACK_REASON_CODE:
             self.on_return(error, exchange, key, message)
+
+
+def _find_confirm_channel(usual: Any) -> _ConfirmChannel:
+    """Return the channel for pipelines on the connection of another channel. Open it if there is no usable one."""
+    channel: _ConfirmChannel | None = getattr(usual.connection, "confirm_channel", None)
+    if channel is None or not channel.is_usable:
+        AmqpLink().check_broker(usual)
+        connection = extend(usual.connection, WatchedConnection)  # It may be the caller's own.
+        for each in [each for each in connection.channels.values() if isinstance(each, _ConfirmChannel)]:
+            each.close()
+        channel = connection.confirm_channel = _ConfirmChannel(connection)
+    return channel
 
 
 def _tolerate_slow_link(connection: Any) -> None:
@@ -248,12 +261,7 @@ class Pipeline:
     def _ensure_channel(self) -> _ConfirmChannel:
         if self._channel is None or not self._channel.is_usable:
             self._channel = None
-            AmqpLink().check_broker(self._producer.channel)
-            connection = extend(self._producer.channel.connection, WatchedConnection)  # It may be the caller's own.
-            channel = next((each for each in connection.channels.values() if isinstance(each, _ConfirmChannel)), None)
-            if channel is not None and not channel.is_usable:
-                channel.close()
-            self._channel = channel if channel is not None and channel.is_usable else _ConfirmChannel(connection)
+            self._channel = _find_confirm_channel(self._producer.channel)
             self._queue_all()
         return self._channel
 

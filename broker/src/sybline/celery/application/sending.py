@@ -22,6 +22,7 @@ from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.batches import batch_of, flush_batches
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, can_pipeline, needs_own_channel
+from sybline.celery.application.settings import read_setting
 from sybline.celery.application.task_headers import TaskHeaders
 from sybline.celery.envelope import ETA_HEADER
 from sybline.celery.links import link_of
@@ -84,7 +85,8 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         options = options | outboxes.options_to_store(app, task)
     elif (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
-    attempts = connections.new_send(app.conf.broker_transport_options, continues_job=task.outlasts_outage(app))
+    settings = read_setting(app, "broker_transport_options")
+    attempts = connections.new_send(settings, continues_job=task.outlasts_outage(app))
     token = _outgoing.set(task)
     try:
         with connections.as_kombu_error(), attempts:

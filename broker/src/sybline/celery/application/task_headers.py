@@ -38,6 +38,7 @@ _DELIVERY_HEADERS: Final = (
     REDRIVEN_HEADER,
     "x-death",
 )
+_CHORD_POLL: Final = "celery.chord_unlock"
 _RESEND_KEY_PREFIX: Final = "resend/"
 _RESEND_KEY_MS: Final = 300_000
 # The header and the arguments of the chord that is being sent.
@@ -55,13 +56,22 @@ class TaskHeaders:
 
     def __init__(self, app: Any, name: str, options: Mapping[str, Any], *, is_relayed: bool = False) -> None:
         """With `is_relayed`, the given headers have the task's options already."""
-        stamps = options.get("stamped_headers") or ()
-        if misplaced := sorted((options.keys() & OPTION_NAMES).difference(stamps)):  # Celery would ignore it.
-            raise TypeError(f"{name}: {misplaced[0]} is an option of a task, not of a call; set it in @app.task(…)")
+        for option in OPTION_NAMES:
+            if option in options and option not in (options.get("stamped_headers") or ()):  # Celery would ignore it.
+                raise TypeError(f"{name}: {option} is an option of a task, not of a call; set it in @app.task(…)")
         self._app, self._name, self._options = app, name, options
         self._own = None if is_relayed else find_options(app, name)
+        self.values: dict[str, Any] = {}
+        self.debounce_headers: dict[str, Any] = {}
+        has_options = self._own is not None and self._own.has_headers
+        if has_options or options.get("headers") or name == _CHORD_POLL or _task_stack.stack:
+            self._build(is_relayed=is_relayed)
+
+    def _build(self, *, is_relayed: bool) -> None:
+        """Collect the headers from the task's options, the caller, the chord and the running task."""
+        options = self._options
         self._args, self._kwargs = options.get("args") or (), options.get("kwargs") or {}
-        self._running = app.current_worker_task
+        self._running = self._app.current_worker_task
         self._request = self._running.request if self._running else None
         self._inherited = {} if self._request is None else _headers_of(self._request)
         self.values = self._read_given()
@@ -115,7 +125,7 @@ class TaskHeaders:
         if any(map(self._options.get, ("retries", "chain", "chord", "link", "parent_id", "replaced_task_nesting"))):
             return True
         # The body of a chord has its id already. The last task of the header sends it, or the task that polls it.
-        is_in_chord = self._inherited.get("chord") or self._inherited.get("task") == "celery.chord_unlock"
+        is_in_chord = self._inherited.get("chord") or self._inherited.get("task") == _CHORD_POLL
         return bool((is_in_chord or sent_chord.get() is not None) and self._options.get("task_id"))
 
     def _is_next_run(self, key: object) -> bool:
@@ -175,7 +185,7 @@ def _headers_of(request: Any) -> dict[str, Any]:
 
 def _own_tenant(app: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     """Return a task's own tenant. The task that polls a chord, and sends its body, has that of the header."""
-    if name == "celery.chord_unlock" and (sent := sent_chord.get()) is not None:
+    if name == _CHORD_POLL and (sent := sent_chord.get()) is not None:
         return _first_tenant_of(app, *sent)
     own = find_options(app, name)
     return "" if own is None else own.tenant_of(args, kwargs)

@@ -15,13 +15,13 @@ log = logging.getLogger(__name__)
 
 def options_of(task: Any) -> JobOptions:
     """Return the options of a task, or raise ValueError if one is wrong."""
-    if task not in _by_task:
+    if (options := _by_task.get(task)) is None:
         for name in vars(type(task)).keys() - OPTION_NAMES:  # Celery accepts any option.
             if not name.startswith("_") and (meant := get_close_matches(name, OPTION_NAMES, 1, _MISSPELLING_RATIO)):
                 log.warning("%s: Sybline has no option %s; did you mean %s?", task.name, name, meant[0])
         given = {name: _read_option(task, name) for name in OPTION_NAMES}
-        _by_task[task] = JobOptions(task.name, task.run, given, declared=type(task).run)
-    return _by_task[task]
+        options = _by_task[task] = JobOptions(task.name, task.run, given, declared=type(task).run)
+    return options
 
 
 def find_options(app: Any, name: str) -> JobOptions | None:

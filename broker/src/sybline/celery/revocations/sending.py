@@ -3,8 +3,9 @@
 import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
+from celery import Celery
 from celery.utils.imports import instantiate
 from kombu.exceptions import KombuError
 from kombu.serialization import dumps
@@ -16,7 +17,10 @@ from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import encode_records, keys_of_command
 from sybline.celery.revocations.stream import open_stream
+from sybline.clock import SystemClock
 
+_CELERY_NOW: Final = Celery.now
+_CLOCK: Final = SystemClock()
 log = logging.getLogger(__name__)
 
 
@@ -74,4 +78,9 @@ def date_task(app: Any, call: Mapping[str, Any], continued: Any) -> dict[str, An
     if "timestamp" in call:
         return {}
     sent_s = (getattr(continued, "properties", None) or {}).get("timestamp")
-    return {"timestamp": sent_s if isinstance(sent_s, int) and sent_s > 0 else max(0, int(app.now().timestamp()))}
+    return {"timestamp": sent_s if isinstance(sent_s, int) and sent_s > 0 else max(0, int(_read_clock(app)))}
+
+
+def _read_clock(app: Any) -> float:
+    """Return `app.now()` in Unix time. Unless that is replaced, skip its slow conversions between time zones."""
+    return _CLOCK.wall_ms() / 1000 if getattr(app.now, "__func__", None) is _CELERY_NOW else app.now().timestamp()
