@@ -185,8 +185,8 @@ class Consumer:
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
         self.schedule_if_ready()
-        if self.credit == 1 and self._acked and not self.unacked:  # With prefetch 1, it idles until the commit.
-            self._multiplexer.flush_if_stalled(self.key)
+        if self._acked and not self.unacked and (self.credit == 1 or (self._shared and self._shared.is_idle)):
+            self._multiplexer.flush_if_stalled(self.key)  # With prefetch 1 or with slots, it idles until the commit.
 
     def share_credit(self, shared: SharedCredit) -> None:
         """Share a prefetch limit with other consumers, until this one is closed."""

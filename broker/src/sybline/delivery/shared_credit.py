@@ -50,6 +50,11 @@ class SharedCredit:
             self._ranks = {queue: rank for rank, queue in enumerate(dict.fromkeys(order))}
             self.on_credit_freed()
 
+    @property
+    def is_idle(self) -> bool:
+        """Return whether a worker has set its slots, and neither holds nor awaits a message."""
+        return bool(self.revision) and self._available_credit() == self.limit
+
     def add(self, sharer: CreditSharer) -> None:
         self._sharers[sharer] = None
         self._holders.add(sharer)

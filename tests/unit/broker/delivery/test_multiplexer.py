@@ -8,6 +8,7 @@ from sybline import limits
 from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
 from sybline.delivery import batcher, consumer, consumers, multiplexer, scheduler
+from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import DeadlinePassed, NoLeader
 from sybline.replication.calls import codec
 from sybline.service.header_sets import amqp_header_set
@@ -124,6 +125,30 @@ async def test_with_prefetch_1_acks_and_the_next_deliveries_share_one_log_entry_
     await until(lambda: all(each.consumer.is_settled for each in workers), "the acks are committed")
     assert scene.kinds() == ["ConsumerBatch"]
     assert sum(len(each.received) for each in workers) == 2 * prefetch + backlog
+
+
+@pytest.mark.parametrize(("slots", "other_queue", "urgent"), [(2, 0, 1), (3, 1, 0), (0, 0, 0)])
+async def test_acks_do_not_linger_once_all_slots_of_a_worker_are_free(
+    monkeypatch: pytest.MonkeyPatch, slots: int, other_queue: int, urgent: int
+) -> None:
+    scene, shared = Scene(), SharedCredit()
+    await asyncio.gather(*map(scene.publish, "qqqq" + "r" * other_queue))
+    shared.set_limit(2)
+    if slots:
+        shared.set_slots(slots, (), revision=1)
+    worker, other = await scene.consume(0), await scene.consume(0, "r")
+    for each in (worker, other):
+        each.consumer.share_credit(shared)
+        each.consumer.add_credit(2)
+    await until(lambda: (len(worker.received), len(other.received)) == (2, other_queue), "all slots are taken")
+    requests, request_flush = [], scene.log.request_flush
+    monkeypatch.setattr(
+        scene.log, "request_flush", lambda is_urgent=False: requests.append(is_urgent) or request_flush()
+    )
+    for position, expected in zip(worker.received, (0, urgent), strict=True):
+        worker.ack([position])
+        worker.consumer.add_credit(1)
+        assert sum(requests) == expected
 
 
 async def test_ack_lingers_for_its_whole_time_after_an_earlier_ack_has_shared_a_commit(
