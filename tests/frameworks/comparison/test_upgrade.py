@@ -5,7 +5,7 @@ import shutil
 import sys
 from contextlib import suppress
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import pytest
 
@@ -15,7 +15,7 @@ from sybline.v1 import queues_pb2 as pb
 from tests.frameworks.comparison.harness import CURRENT, Side, compare_with_releases
 from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
-from tests.support.cluster import ADMIN
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "-m celery -A upgrade_app worker --pool=solo --without-mingle --without-gossip -Q celery"
@@ -82,7 +82,7 @@ async def administration(side: Side) -> None:
 async def neighbours(side: Side) -> None:
     slow, other = (side.shell(name, "neighbours_app") for name in ("slow", "other"))
     calls = "send_behind_a_partial(); ask_for_a_direct_reply(); send_under_opentelemetry(); send_beneath_hooks()"
-    await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(calls))
+    await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(f"{calls}; send_behind_a_time_limit()"))
     if side.package == CURRENT:  # No release is an oracle for this. Only the first of the equal jobs is ready.
         assert [side.notes()[f"jobs of dramatiq under a tracer {x} ours"] for x in ("before", "after")] == [
             [[True]]
@@ -114,7 +114,7 @@ async def fixtures(side: Side) -> None:
     shutil.copy(Path(__file__).with_name("programs") / "older_project_tests.py", side.directory / "test_project.py")
     (tests := side.start("pytest", "-m", "pytest", "-q", "--basetemp=base")).is_stopping = True
     await tests.stop()
-    assert len(side.notes()) == 2
+    assert len(side.notes()) == 3
 
 
 class StallingLink(Balancer):
@@ -148,6 +148,41 @@ async def stall(side: Side) -> None:
         await shell.run("result.get(propagate=False); note('state of the task behind a stalled link', result.state)")
 
 
-@pytest.mark.parametrize("scenario", [jobs, schedulers, administration, neighbours, revocations, fixtures, stall])
+async def shutdown(side: Side) -> None:
+    """A worker that never reconnects outlasts a pause of its member. Then a machine shuts down with both."""
+    member, command = side.cluster[1], WORKER.replace("upgrade", "stall").split()
+    shell, side.environment["NO_RETRY"] = side.shell("shell", "stall_app"), "1"
+    worker = side.start("first", *command)
+    await shell.run("sleep.delay(0).get()")
+    member.pause()
+    await asyncio.sleep(9)  # A worker that resumes leaves a member after 5 s, and others after 15 s.
+    member.resume()
+    await shell.run("sleep.delay(1).get()")
+    await worker.stop()
+
+    del side.environment["NO_RETRY"]
+    worker = side.start("second", *command)
+    await shell.run("sleep.delay(8)")
+    await side.wait_for_notes("runs of 8 seconds")
+    worker.terminate()
+    await asyncio.gather(asyncio.to_thread(member.stop), worker.stop())
+    await side.cluster.start_and_wait()
+    left = await side.broker.queue_info("celery")
+    side.note("jobs left after a shutdown", left.ready + left.leased)
+
+
+async def readers(side: Side) -> None:
+    url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{side.cluster.addresses[0]}"
+    await side.shell("shell", "reading_app").run(
+        f"receive_under_a_frozen_clock({url!r}); compare_incarnations({url!r})"
+    )
+
+
+# Each is compared from this state version on.
+SINCE = dict.fromkeys((jobs, schedulers, administration, neighbours, revocations), 8)
+SINCE |= {fixtures: 9, stall: 9, shutdown: 10, readers: 10}
+
+
+@pytest.mark.parametrize("scenario", SINCE)
 async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
-    await compare_with_releases(tmp_path, scenario, since=9 if scenario in (fixtures, stall) else 8, packages=["beat"])
+    await compare_with_releases(tmp_path, scenario, since=SINCE[scenario], packages=["beat"])

@@ -34,8 +34,10 @@ NOTES: dict[str, dict[str, str]] = {
         "runs of a stamp that a reply has named: 0 -> 1": "It let a user revoke tasks who could send no command.",
     },
     NINTH: {
+        "test with a routed job *: failed -> passed": "0.10.0 changed this, and docs/stability.md names it.",
         "jobs of * under a tracer * ours: * -> *": TRACED,
         "jobs behind a timer: 3 -> 1": RESTORED,
+        "jobs of one account behind a time limit: 3 -> 1": RESTORED,
         "drop beside a part of a chord: False -> True": RESTORED,
         "result of an expired unique task: PENDING -> REVOKED": RESTORED,
         "result of an expired unique actor: ResultMissing -> ResultFailure": RESTORED,

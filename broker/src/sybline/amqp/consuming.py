@@ -337,7 +337,8 @@ class ChannelConsumers:
 
     def _needs_drain(self, owner: AmqpConsumer) -> bool:
         """Before the state version has risen, the other members may be unable to resume the consumer."""
-        return not owner.consumer.is_resumable or self._client.machine().version < RESUMED_WORKERS
+        has_successor = not self._context.is_stopping_alone and self._client.machine().version >= RESUMED_WORKERS
+        return not (owner.consumer.is_resumable and has_successor)
 
     def stop(self) -> None:
         """Send nothing more, because the channel is closing."""

@@ -91,13 +91,15 @@ class AmqpServer:
         elif self._listener is not None:
             self._listener.close()
 
-    async def wait_for_acks(self, within_s: float, turns: int = 1) -> None:
+    async def wait_for_acks(self, within_s: float, turns: int = 1, *, is_alone: bool = False) -> None:
         """Stop new deliveries, and close each worker's connections once it has no unacked messages on any member.
 
-        Only the messages of consumers that cannot resume on another member count (C-6).
+        Only the messages of consumers that cannot resume on another member count (C-6). If this member `is_alone`, none
+        can, and the workers of an early turn would have nowhere to go.
         """
+        self._context.is_stopping_alone = is_alone
         self._stop_admitting()
-        await self._workers.wait_for_workers(within_s, turns)
+        await self._workers.wait_for_workers(within_s, 1 if is_alone else turns)
 
     async def drain_on_request(self, *, unready_s: float, within_s: float, turns: int) -> None:
         """Drain before each removal of this member, and serve again if it stays. Runs until cancelled.

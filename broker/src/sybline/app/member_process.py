@@ -284,8 +284,7 @@ class MemberProcess:
         assert self._amqp is not None
         drain_s = 0.0 if self._member.status().removed else self._settings.amqp.drain_s
         ends_s = self._clock.monotonic_s() + limits.CALLS_END_S_MAX + max(0.0, drain_s - limits.AMQP_DRAIN_S_DEFAULT)
-        # Without another member, the workers of an early turn would have nowhere to go.
-        await self._amqp.wait_for_acks(drain_s, 1 if self._is_only_member() else self._settings.amqp.drain_turns)
+        await self._amqp.wait_for_acks(drain_s, self._settings.amqp.drain_turns, is_alone=self._is_only_member())
         await self._amqp.drain(max(0.0, ends_s - self._clock.monotonic_s()))
 
     # --- parts ---

@@ -1,6 +1,7 @@
 """A message that an asyncio consumer has received, and its ack, nack and reject."""
 
 import asyncio
+import time
 from collections.abc import Generator
 from functools import partial
 from types import TracebackType
@@ -22,6 +23,8 @@ RETURN_DELAY_S_MAX: Final = limits.RETURN_DELAY_MS_MAX // 1000
 # Delay of the nack after a cancelled block. An exiting program has closed its consumer by then.
 INTERRUPTED_S: Final = 1.0
 _Kind: TypeAlias = Literal["done", "returned", "rejected"]  # The lists of acks, nacks and rejects in `ConsumeStream`.
+# Leases end in real time. freezegun replaces `time.monotonic`, and its jump would discard every prefetched message.
+read_lease_clock_s: Final = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
 
 
 class Confirmation:
@@ -55,7 +58,7 @@ class Message(Delivered):
         self.body = body
         self._info = info
         self._stream = stream
-        self._received_s = received_s  # By `time.monotonic`. Its lease began earlier.
+        self._received_s = received_s  # By `read_lease_clock_s`. Its lease began earlier.
         self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
         self._is_held = False  # Its ack waits for an earlier publish.
         self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.
@@ -73,14 +76,14 @@ class Message(Delivered):
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
 
-    def _has_lease_ended(self, now_s: float) -> bool:
+    def _has_lease_ended(self) -> bool:
         """Return whether a prefetched message must not be handed out. If so, call `_discard`."""
         stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
             return self.is_lost
         return (
             stream.is_over
-            or now_s - self._received_s >= stream.lease_s
+            or read_lease_clock_s() - self._received_s >= stream.lease_s
             or self.id not in stream.held  # The program has acked an earlier delivery.
             or (self.id in stream.redelivered and stream.redelivered[self.id] > self.deliveries)
             or stream.successor is not None  # A resume has not kept it.

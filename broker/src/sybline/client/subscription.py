@@ -13,7 +13,6 @@ import secrets
 from collections import deque
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -25,7 +24,7 @@ from sybline.client.delivery import decode_message_runs
 from sybline.client.errors import AuthenticationError, UnavailableError, as_members_too_old_error, from_rpc
 from sybline.client.handlers import Backoff
 from sybline.client.holdings import NackedOffsets, decode_id_ranges
-from sybline.client.message import Message
+from sybline.client.message import Message, read_lease_clock_s
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
 from sybline.client.retries import PAUSE_S
@@ -460,7 +459,7 @@ class Subscription:
 
     def _buffer_messages(self, stream: ConsumeStream, response: pb.ConsumeResponse, bodies: bytes, at: int) -> None:
         """Buffer the messages of a response, whose bodies start at offset `at`."""
-        now_s, received_s = asyncio.get_running_loop().time(), monotonic()
+        now_s, received_s = asyncio.get_running_loop().time(), read_lease_clock_s()
         for first, count, size, info in decode_message_runs(response, self.queue):
             for number in range(first, first + count):
                 self.messages.append(Message(stream, number, bodies[at : at + size], info, received_s))

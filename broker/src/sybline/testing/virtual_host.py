@@ -123,10 +123,11 @@ class VirtualHost:
         jobs = self.jobs()
         awaited = [job for job in jobs if name in (None, job.name) and state in (None, job.state)]
         filling = {job.queue for job in awaited if job.state == "waiting" and len(awaited) <= count}
-        if is_late and all(job.queue in filling or job.state == "failed" for job in jobs):
+        busy = {job.queue for job in jobs if job.state in ("waiting", "running")}
+        if is_late and busy <= filling:
             filling = set()  # Only its own jobs can still send the missing ones.
         for workers in self._workers:
-            workers.take_routed({job.queue for job in jobs if job.state in ("waiting", "running")}, filling)
+            workers.take_routed(busy, filling)
 
     def run_now(self, name: str | None = None) -> int:
         """Make the jobs due that wait for a countdown, a debounce or a retry, and return how many.

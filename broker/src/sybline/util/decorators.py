@@ -13,12 +13,14 @@ from types import FunctionType
 from typing import Any, Final
 
 # These keep the positions, through code that is compiled or too indirect to read. Each is a package, and a class or a
-# function that is the wrapper or defines it. Other code of the same package may add arguments, as `partial` does.
+# function that is the wrapper or defines it. Other code of the same package may add arguments. `partial` is the
+# class, as a wrapper calls it with its own arguments. An instance that is itself the wrapper is examined first.
 _KNOWN_WRAPPERS: Final = re.compile(
     r"""asgiref:(AsyncToSync|SyncToAsync) | asyncio:to_thread | concurrent:\w*Executor\.submit
-    | contextlib:(Async)?ContextDecorator | functools:(_lru_cache_wrapper|singledispatch)
-    | backoff:retry_(exception|predicate) | retry:retry | stamina:retry | tenacity:(Base|Async)?Retrying
-    | cachetools:(_\w*Wrapper|cached|_cache|_(condition|locked|unlocked|uncached)(_info)?) | pybreaker:CircuitBreaker
+    | contextlib:(Async)?ContextDecorator | functools:(_lru_cache_wrapper|partial|singledispatch)
+    | backoff:retry_(exception|predicate) | retry:retry | tenacity:(Base|Async)?Retrying
+    | stamina:(retry|Bound(Async)?RetryingCaller) | pybreaker:CircuitBreaker
+    | cachetools:(_\w*(Wrapper|Descriptor)|cached(method)?|_cache|_(condition|locked|unlocked|uncached)(_info)?)
     | pydantic:(update_wrapper_attributes|validate_arguments|validate_call|ValidateCallWrapper)
     | ddtrace:Tracer\.wrap | elasticapm:(async_)?capture_span | newrelic:\w+(Task|Trace|Transaction)Wrapper
     | opentelemetry:_AgnosticContextManager | prometheus_client:(Timer|ExceptionCounter|InprogressTracker)

@@ -4,6 +4,7 @@ import functools
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from urllib.parse import urlsplit
 
@@ -69,6 +70,19 @@ def send_behind_a_partial():
     for account in "abc":
         actor.send(account, "delta")
     note("jobs of three accounts behind a partial", count("partial"))
+
+
+def send_behind_a_time_limit():
+    def sync(account, reason): ...
+
+    @functools.wraps(sync)
+    def limited(*args, **kwargs):
+        return ThreadPoolExecutor().submit(functools.partial(sync, *args, **kwargs)).result(60)
+
+    actor = new_actor("limited", limited, unique=["account"])
+    for reason in "abc":
+        actor.send("acme", reason)
+    note("jobs of one account behind a time limit", count("limited"))
 
 
 def ask_for_a_direct_reply():

@@ -1,4 +1,4 @@
-"""A project's tests that pass with the fixtures of 0.9.0."""
+"""A project's tests that pass with the fixtures of 0.9.0 or of 0.10.0."""
 
 import pytest
 from celery import Celery
@@ -20,6 +20,12 @@ def follow_up():
     mail.delay()
 
 
+@app.task(name="project.plan", queue="mail")
+def plan():
+    for _ in range(2):
+        follow_up.apply_async(countdown=3600)
+
+
 @pytest.fixture
 def broker(sybline_vhost, request):
     sybline_vhost.use_celery(app)
@@ -33,6 +39,13 @@ def test_of_jobs_that_collect_in_another_queue(broker):
         mail.delay()
         follow_up.apply_async(countdown=1.5)
         broker.wait_for_jobs(mail.name, count=2, timeout=4)
+
+
+def test_with_a_routed_job_beside_a_scheduled_one(broker):
+    with start_worker(app, perform_ping_check=False, shutdown_timeout=30):
+        follow_up.apply_async(countdown=3600)
+        plan.delay()
+        broker.wait_for_jobs(count=3, timeout=12)
 
 
 def test_of_another_services_task(broker):

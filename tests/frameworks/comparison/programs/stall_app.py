@@ -9,6 +9,7 @@ from observing import BROKER_URL, note
 import sybline.celery
 
 app = Celery(broker=BROKER_URL, backend=os.environ["REDIS_URL"])
+app.conf.broker_connection_retry = "NO_RETRY" not in os.environ
 sybline.celery.setup(app)
 
 
@@ -17,6 +18,12 @@ def charge():
     note("runs of the task behind a stalled link")
     while not os.path.exists("released"):
         time.sleep(0.05)
+
+
+@app.task
+def sleep(seconds):
+    note(f"runs of {seconds} seconds")
+    time.sleep(seconds)
 
 
 @app.task

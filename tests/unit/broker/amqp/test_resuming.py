@@ -140,6 +140,12 @@ async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp
     assert counts(amqp) == (0, 1)
 
 
+async def test_only_member_waits_for_the_jobs(amqp: Amqp) -> None:
+    worker, _ = await start_jobs(amqp, b"job")
+    await amqp.server.wait_for_acks(0.3, is_alone=True)
+    assert amqp.connection_of(worker.client).is_open
+
+
 async def test_stopping_member_closes_the_other_consumers_of_the_worker(amqp: Amqp) -> None:
     worker, _ = await start_jobs(amqp, b"job")
     own = await worker.client.channel()

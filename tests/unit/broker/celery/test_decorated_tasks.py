@@ -56,6 +56,22 @@ def consuming(function):
     return wrapper
 
 
+@wrapping
+def deferring(function):
+    def wrapper(*args, **kwargs):
+        return call(functools.partial(function, *args, **kwargs))
+
+    return wrapper
+
+
+@wrapping
+def deferring_with_session(function):
+    def wrapper(*args, **kwargs):
+        return call(functools.partial(function, "session", *args, **kwargs))
+
+    return wrapper
+
+
 class Counted:
     def __init__(self, function):
         functools.update_wrapper(self, function)
@@ -81,6 +97,7 @@ PASSING = {
     "cache": functools.cache,
     "class": Counted,
     "partial with a keyword": wrapping(lambda function: functools.partial(function, client="client")),
+    "partial of the call": deferring,
     "function": through(call),
     "method": through(Runner().run),
 }
@@ -89,6 +106,7 @@ OTHERS = {
     "swap": swapping,
     "partial": wrapping(lambda function: functools.partial(function, "client")),
     "partial of a runner": wrapping(lambda function: functools.partial(call_with_session, function)),
+    "partial of the call with a session": deferring_with_session,
     "consume": consuming,
     "mock": patch("os.getcwd"),
     "unreadable": through(eval("lambda function, *args: function(*args)")),

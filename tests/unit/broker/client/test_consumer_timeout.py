@@ -7,6 +7,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import Broker, limits
+from sybline.client.message import read_lease_clock_s
 from sybline.delivery import consumer as delivery
 from sybline.delivery import consumers
 from sybline.errors import MembersTooOld
@@ -141,8 +142,8 @@ async def test_prefetched_messages_are_skipped_after_the_timeout_and_free_their_
         await anext(slow)
         await wait_for(lambda: len(slow.subscription.messages) == 2, what="the prefetch")
         api.log.advance(6)
-        for module in ("consumer", "subscription"):
-            monkeypatch.setattr(f"sybline.client.{module}.monotonic", lambda: time.monotonic() + 6)
+        for module in ("message", "subscription"):
+            monkeypatch.setattr(f"sybline.client.{module}.read_lease_clock_s", lambda: read_lease_clock_s() + 6)
         async with broker.consume("q", prefetch=3) as other:
             for _ in range(3):
                 await (await anext(other)).ack()

@@ -55,6 +55,7 @@ from sybline.v1 import streams_pb2 as pb
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _GRPC_JS: Final = "grpc-node-js/"  # In the user agent.
+_OWN_AGENTS: Final = ("grpc-python-asyncio/", "sybline-python")
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _bodies = attrgetter("bodies")
 
@@ -400,8 +401,9 @@ class ConsumeStream:
         if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset
-            is_tagged = self._call.headers.get(RESUMABLE_KEY) == "true"  # Other clients may compare incarnations.
-            number = consumer.number
+            # Our own client only sends it back. Others may compare it, or keep it in a double.
+            headers, number = self._call.headers, consumer.number
+            is_tagged = headers.get(RESUMABLE_KEY) == "true" and headers.get("user-agent", "").startswith(_OWN_AGENTS)
             response.stream.incarnation = self._marks.encode_incarnation(number) if is_tagged else number
             response.history = self._marks.issue()
         return response

@@ -60,7 +60,9 @@ class ResumingConsumer(StoppingConsumer):
     @property
     def can_resume(self) -> bool:
         """Whether the tasks of the current connection outlast it."""
-        is_wanted = not self.app.conf.worker_cancel_long_running_tasks_on_connection_loss
+        conf = self.app.conf
+        # Resuming leaves a member early, which would end a worker that never reconnects.
+        is_wanted = conf.broker_connection_retry and not conf.worker_cancel_long_running_tasks_on_connection_loss
         return bool(is_wanted and self._find_watch(self.connection) and _can_resume(self.connection.connection))
 
     def start_resumable_channel(self) -> None:
