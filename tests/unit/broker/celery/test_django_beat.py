@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import django
 import pytest
 from celery import Celery, beat
+from celery.signals import after_task_publish
 from django.apps import apps
 from django.conf import settings
 from django.db import connections
@@ -14,7 +15,7 @@ from django.test.utils import CaptureQueriesContext
 from sybline.celery.beat import distant_entries
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.record import Record
-from sybline.v1.queues_pb2 import ConfigureScheduleRequest
+from sybline.v1.queues_pb2 import ConfigureQueueRequest, ConfigureScheduleRequest
 from tests.support.admin_cli import ask
 from tests.support.clocked_beats import START_MS, serving_beats
 
@@ -103,6 +104,25 @@ async def test_burst_sends_and_saves_each_run_once_and_leaves_out_a_paused_entry
     for row in rows:
         row.refresh_from_db()
     assert ([each.total_run_count for each in rows], rows[3].enabled) == ([2, 2, 0, 0, 2], False)
+
+
+async def test_receiver_of_after_task_publish_hears_only_of_stored_tasks(site, monkeypatch):
+    monkeypatch.setattr("sybline.celery.beat.scheduler._BATCH_ENTRIES_MIN", 3)
+    for name in "abcd":
+        site.add(name)
+    scheduler, heard = site.start(None, kind=site.stock), []
+    await site.runs_at(10, scheduler)
+    limit = ConfigureQueueRequest(name="celery", options={"max_messages": 2})
+    await ask(site.api.address, "Queues.ConfigureQueue", limit)
+
+    def on_published(**_):
+        heard.append(True)
+
+    after_task_publish.connect(on_published)
+    try:
+        assert await site.runs_at(60, scheduler, ticks=4) == len(heard) == 2
+    finally:
+        after_task_publish.disconnect(on_published)
 
 
 def loop_with(send):

@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
+from celery.signals import after_task_publish
 from celery.utils.time import maybe_make_aware
 from django.conf import settings
 from django.db import Error
@@ -182,7 +183,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         """An application's own class gets one entry after the other, because its code may expect that."""
         if type(self).__bases__ != (DatabaseEntries,) or self.Entry is not ModelEntry or not self.has_claims:
             return False
-        if not can_pipeline(self.connection):
+        if not can_pipeline(self.connection) or after_task_publish.receivers:  # It would precede the task's confirm.
             return False
         plain = [each for each in due if each.record.is_settled and self.sends_plainly(each.record)]
         plain.sort(key=lambda each: str(each.key))  # So the scheduler that begins first gets most claims.
