@@ -82,7 +82,7 @@ async def administration(side: Side) -> None:
 async def neighbours(side: Side) -> None:
     slow, other = (side.shell(name, "neighbours_app") for name in ("slow", "other"))
     calls = "send_behind_a_partial(); ask_for_a_direct_reply(); send_under_opentelemetry(); send_beneath_hooks()"
-    await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(f"{calls}; send_behind_a_time_limit()"))
+    await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(f"send_behind_a_time_limit(); {calls}"))
     if side.package == CURRENT:  # No release is an oracle for this. Only the first of the equal jobs is ready.
         assert [side.notes()[f"jobs of dramatiq under a tracer {x} ours"] for x in ("before", "after")] == [
             [[True]]

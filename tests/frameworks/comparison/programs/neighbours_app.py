@@ -75,11 +75,10 @@ def send_behind_a_partial():
 def send_behind_a_time_limit():
     def sync(account, reason): ...
 
-    @functools.wraps(sync)
     def limited(*args, **kwargs):
         return ThreadPoolExecutor().submit(functools.partial(sync, *args, **kwargs)).result(60)
 
-    actor = new_actor("limited", limited, unique=["account"])
+    actor = new_actor("limited", functools.update_wrapper(limited, sync), unique=["account"])
     for reason in "abc":
         actor.send("acme", reason)
     note("jobs of one account behind a time limit", count("limited"))
