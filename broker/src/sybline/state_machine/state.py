@@ -235,6 +235,7 @@ class State:
     def set_version(self, version: int) -> None:
         """Enable the rules of a state version."""
         self.version = version
+        self.producers.set_version(version)
         for vhost in self.vhosts.values():
             vhost.exchanges.set_version(version)
         for queue in self.queues.values():

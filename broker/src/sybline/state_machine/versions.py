@@ -159,6 +159,7 @@ GROWING_ALLOWANCE: Final = 11  # Each acked suspect lets a worker have more of t
 HISTORY_MARKS: Final = 11  # Positions that clients keep name their history (T-17).
 RESUMED_WORKERS: Final = 11  # The connections of a worker pass exclusive queues on, and no drain waits for it (T-16).
 GUARDED_REVOCATIONS: Final = 11  # Storing a Celery revocation needs the permission to send commands.
+SHARED_PRODUCER_PAGES: Final = 11  # A page holds several producers. Earlier releases would reorder them together.
 JOB_ENDINGS: Final = 11  # A worker can report that a job has not started, or has no result yet (F-15, N-13).
 
 

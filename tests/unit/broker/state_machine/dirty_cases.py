@@ -6,6 +6,7 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.dedup import producers
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.enqueue import overflow
@@ -16,7 +17,7 @@ from sybline.state_machine.streams import history
 from sybline.state_machine.streams.segments import IndexPage
 from tests.support.checkpoints import PageStore
 from tests.support.queue_definitions import stream_declaration
-from tests.support.replicas import FOR_EVER_MS, batch, ranges_of
+from tests.support.replicas import FOR_EVER_MS, batch, frame, ranges_of
 from tests.support.schedules import occurrence
 from tests.unit.broker.state_machine.releases.script import PROCESS
 
@@ -432,3 +433,11 @@ def range_is_added_inside_a_full_chunk(log):
         log.fetch(log.root, "q")
         for each in (first, third, second):
             log.give_back(log.root, "q", each)
+
+
+@case
+def idle_producers_are_packed_and_return(log):
+    with mock.patch.object(producers, "UNPACKED_MAX", 1):
+        log.queue("q")
+        for name, after in ((b"a", 0), (b"b", 0), (b"c", 0), (b"a", 1)):
+            log.do(frame(log.root, ("q", b"1"), producer=name, sequence=after + 1, after=after))

@@ -28,16 +28,19 @@ class ExpiringTable(Generic[K, V]):
         if key in self.rows:
             self.rows.remove(key)
 
+    def _first(self) -> tuple[K, V] | None:
+        return self.rows.first()
+
     def next_due_ms(self) -> int | None:
         """Return when the next row expires, or None if the table is empty."""
-        first = self.rows.first()
+        first = self._first()
         return None if first is None else self._due_ms(first[1])
 
     def expire(self, now_ms: int, budget: int) -> int:
         """Remove up to `budget` expired rows, and return how many."""
         used = 0
         while used < budget:
-            first = self.rows.first()
+            first = self._first()
             if first is None or self._due_ms(first[1]) > now_ms:
                 break
             self.forget(first[0])

@@ -4,17 +4,24 @@ Each frame carries an increasing sequence number and that of its predecessor, so
 stored. A frame whose predecessor is missing is rejected, to preserve order when the predecessor is resent.
 
 AMQP producers number each message instead, and their rows have the outcomes of single messages (T-15).
+
+Most producers in a full table have ended long ago. So only the most recent ones are objects, and the others are packed.
 """
 
+from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.checkpoints.pages import Table
+from sybline.state_machine import versions
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, Window, expand_rows, select_digest_window
 from sybline.state_machine.commands import EnqueueFrame, EnqueueNumbered, EnqueuePart
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.dedup.outcomes import message_outcomes
+from sybline.state_machine.dedup.packed_rows import PackedChunk, PackedRows
 from sybline.state_machine.replies import (
     AnyReply,
     Enqueued,
@@ -31,6 +38,7 @@ from sybline.state_machine.versions import Stored
 _SEPARATOR: Final = b"\0"  # no user name contains it
 # Each frame moves its producer to the end of the table. That costs nothing if the producer has a page for itself.
 _PRODUCERS_PER_PAGE: Final = 1
+UNPACKED_MAX: Final = 4_096  # The most recent producers, at about 800 bytes each. Another one's frame takes 40 us more.
 _GAP: Final = Rejected(Reason.FRAME_MISSING)  # The outcomes up to this number are unknown.
 
 
@@ -43,6 +51,7 @@ class ProducerRow(Stored, frozen=True):
 
 
 _decoder = msgpack.Decoder(list[tuple[bytes, ProducerRow]])
+_decode_row = msgpack.Decoder(ProducerRow).decode
 
 
 def _encode(rows: dict[bytes, ProducerRow]) -> bytes:
@@ -54,21 +63,43 @@ def _due_ms(row: ProducerRow) -> int:
 
 
 class Producers(ExpiringTable[bytes, ProducerRow]):
-    """The producers of all users, least recently used first."""
+    """The producers of all users, least recently used first: those in `packed`, and then those in `rows`."""
 
-    __slots__ = ()
+    __slots__ = ("packed",)
 
     def __init__(self) -> None:
         super().__init__(Table(_PRODUCERS_PER_PAGE, _encode), _decoder.decode, _due_ms)
+        self.packed = PackedRows()
+
+    def set_version(self, version: int) -> None:
+        """Store pages as the releases that know this state version expect them."""
+        self.packed.shares_pages = version >= versions.SHARED_PRODUCER_PAGES
+
+    def __len__(self) -> int:
+        return len(self.packed) + len(self.rows)
+
+    def _get(self, name: bytes) -> ProducerRow | None:
+        row = self.rows.get(name)
+        return row if row is not None or (value := self.packed.get(name)) is None else _decode_row(value)
+
+    def _items(self) -> Iterator[tuple[bytes, ProducerRow]]:
+        return chain(((name, _decode_row(value)) for name, value in self.packed.items()), self.rows.items())
+
+    def _first(self) -> tuple[bytes, ProducerRow] | None:
+        return next(self._items(), None)
+
+    def forget(self, key: bytes) -> None:
+        super().forget(key)
+        self.packed.discard(key)
 
     def last_sequence(self, user: str, producer: bytes) -> int:
         """Return the sequence number of the newest frame, or 0 for an unknown producer."""
-        row = self.rows.get(_producer_key(user, producer))
+        row = self._get(_producer_key(user, producer))
         return 0 if row is None else row.sequence
 
     def check_sequence(self, user: str, frame: EnqueueFrame) -> AnyReply | None:
         """Return the reply to a frame that was applied before or is out of order, or None if it is the next one."""
-        row = self.rows.get(_producer_key(user, frame.producer)) or ProducerRow(0, 0, [])
+        row = self._get(_producer_key(user, frame.producer)) or ProducerRow(0, 0, [])
         if isinstance(frame, EnqueueNumbered):
             return _reply_to_resend(row, frame) if frame.after < row.sequence else None
         if row.sequence and frame.sequence <= row.sequence:
@@ -82,7 +113,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
     def record_numbered(self, user: str, frame: EnqueueNumbered, reply: AnyReply, now_ms: int) -> None:
         """Record the last number of a batch, and the outcomes of those messages that were not stored."""
         name = _producer_key(user, frame.producer)
-        row = self.rows.get(name) or ProducerRow(0, 0, [])
+        row = self._get(name) or ProducerRow(0, 0, [])
         refused = row.refused if frame.after == row.sequence else [(frame.after, _GAP)]
         if isinstance(reply, PartlyEnqueued):
             outcomes = enumerate(message_outcomes(frame.runs, reply), frame.after + 1)
@@ -93,7 +124,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
     def remember(self, user: str, producer: bytes, sequence: int, reply: AnyReply, now_ms: int) -> None:
         """Record a frame's sequence number and, unless the frame was stored whole, its reply for retries."""
         name = _producer_key(user, producer)
-        row = self.rows.get(name)
+        row = self._get(name)
         rejected = [] if row is None else row.refused
         if not isinstance(reply, Enqueued):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
@@ -107,7 +138,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         The parts share one reply, so a resent frame gets the same rejections even if it is split differently.
         """
         name = _producer_key(user, part.producer)
-        row = self.rows.get(name)
+        row = self._get(name)
         replies = [] if row is None else row.refused
         rejected: tuple[PartRejected, ...] = ()
         if replies and replies[-1][0] == part.part_of and isinstance(earlier := replies[-1][1], PartEnqueued):
@@ -123,28 +154,57 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         if name in self.rows:
             self.rows.replace_and_move_to_end(name, row)
             return
-        if len(self.rows) >= limits.PRODUCERS_MAX:
-            self.rows.remove(next(iter(self.rows)))
+        self.packed.discard(name)
+        if len(self) >= limits.PRODUCERS_MAX:
+            self.forget(next(self._items())[0])
         self.rows.put(name, row, alone=True)
+        if len(self.rows) > UNPACKED_MAX:
+            oldest = next(iter(self.rows))
+            self.packed.append(oldest, msgpack.encode(self.rows.remove(oldest)))
 
     def try_advance_sequence(self, user: str, producer: bytes, after: int, sequence: int, now_ms: int) -> bool:
         """Advance a producer's sequence. Return False if the producer is unknown or the frame is out of order."""
         name = _producer_key(user, producer)
-        row = self.rows.get(name)
+        row = self._get(name)
         if row is None or not sequence > after == row.sequence:
             return False
-        self.rows.replace_and_move_to_end(name, ProducerRow(sequence, now_ms, row.refused))
+        self._put(name, ProducerRow(sequence, now_ms, row.refused))
         return True
 
     def forget_user(self, user: str) -> None:
         """Drop a deleted user's producers. Only state versions before 4 need this (U-3)."""
         prefix = _producer_key(user, b"")
-        for name in [name for name in self.rows if name.startswith(prefix)]:
-            self.rows.remove(name)
+        for name in [name for name, _ in self._items() if name.startswith(prefix)]:
+            self.forget(name)
+
+    # --- checkpoints ---
+    def dump(self, expand: Expand = expand_rows) -> object:
+        """Return all rows, in order, whether they are packed or not."""
+        return _encode(dict(self._items())) if expand is expand_rows else expand(self)
+
+    def digest_rows(self, turn: int) -> Window:
+        """Return the subset of rows to hash in round `turn` of the consistency check between replicas."""
+        chunks, names = self.packed.chunks, list(self.rows)
+
+        def encode_row(chunk: PackedChunk | None, at: int) -> bytes:
+            if chunk is None:
+                return _encode({names[at]: self.rows[names[at]]})
+            return msgpack.encode([chunk.rows()[at]])
+
+        lengths = [*(each.count for each in chunks), len(names)]
+        return select_digest_window([*chunks, None], lengths, encode_row, turn, are_large=True)
+
+    def add_to_checkpoint(self, capture: Capture) -> bytes:
+        return self.packed.add_to_checkpoint(capture) + super().add_to_checkpoint(capture)
+
+    def load(self, pages: bytes, reader: PageReader) -> None:
+        self.packed.load(pages, reader, self._decode)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the table is inconsistent."""
-        silent_since = [row.last_ms for row in self.rows.values()]
+        self.packed.check_invariants()
+        assert all(self.packed.get(name) is None for name in self.rows)
+        silent_since = [row.last_ms for _, row in self._items()]
         assert silent_since == sorted(silent_since)
         assert len(silent_since) <= limits.PRODUCERS_MAX
 

@@ -20,6 +20,7 @@ from tests.unit.broker.state_machine.releases.script import compared_entries, lo
 SCENARIOS = load_scenarios()
 # No log entry reaches these, so they cannot make members diverge.
 OUTSIDE_APPLY = ("reads/", "invariants.py", "permissions/topology.py SendAmqpMethod.check")
+OUTSIDE_APPLY += ("dedup/producers.py Producers.set_version",)  # It only cuts pages; see `test_packed_producers.py`.
 FORMAT_LIMITS = ("FIRST", "KNOWN")
 
 
