@@ -15,10 +15,10 @@ from sybline.state_machine.metadata.sizes import has_mixed_sizes
 from sybline.state_machine.replies import Delivery
 from sybline.util.binary import NUMBERS
 
-_ENTRY_OVERHEAD_BYTES: Final = 512
+_ENTRY_OVERHEAD_BYTES: Final = 1_152  # Its objects and its place in the cache. At low rates, each message is an entry.
 _RUN_OVERHEAD_BYTES: Final = 12
-_SET_OVERHEAD_BYTES: Final = 40  # Per header set.
-_ROUTING_ROW_BYTES: Final = 120
+_SET_OVERHEAD_BYTES: Final = 56  # Per header set.
+_ROUTING_ROW_BYTES: Final = 136
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 # Consecutive messages of a delivery whose bodies are consecutive too: the first id, their count, the first position.
 Part: TypeAlias = tuple[Delivery, int, int, int]

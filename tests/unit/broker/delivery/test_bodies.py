@@ -1,6 +1,7 @@
 """Reading message bodies from log entries into responses, and the entry cache."""
 
 import asyncio
+import tracemalloc
 from collections.abc import Sequence
 
 import pytest
@@ -84,7 +85,7 @@ def test_body_cache_keeps_the_group_of_each_message_but_not_its_scheduled_delive
     marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))
-    assert entry.cost_bytes < len(bodies) + 1_000
+    assert entry.cost_bytes < len(bodies) + 2_000
     assert list(entry.find(498, 4, 8)) == [(498, 2, 498 * 8, 8), (500, 2, 500 * 8, 8)]
     assert [entry.routing_index.routing_metadata_of(number, 8).group for number in (499, 500)] == ["a", "b"]
 
@@ -118,16 +119,31 @@ def test_cache_is_bounded_in_bytes_and_evicts_lru_entries() -> None:
     body = bytes(1_000)
     for index in (1, 2, 3):
         entries.add(index, [body])
-    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=3_500)
+    reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=5_000)
     for index in (1, 2, 1, 3, 1):
         read(reader, one_by_one(index, [body], 0))
-        assert reader.cache_bytes <= 3_500
+        assert reader.cache_bytes <= 5_000
     assert entries.reads == [1, 2, 3]
     read(reader, one_by_one(2, [body], 0))
     assert entries.reads == [1, 2, 3, 2]
     entries.ready.clear()
     read(reader, [*one_by_one(3, [body], 0), *one_by_one(1, [body], 0)])  # 3 takes the place of 1 in the cache
     assert entries.reads == [1, 2, 3, 2, 3, 1]
+
+
+def test_cache_of_single_small_messages_takes_no_more_memory_than_its_limit() -> None:
+    entries, body, limit = Entries(), bytes(100), 256 * limits.KIB
+    for index in range(1_000, 1_500):
+        entries.add(index, [body])
+    reader = BodyReader(entries.payloads.__getitem__, entries.read_ahead, StateMachine, cache_bytes_max=limit)
+    tracemalloc.start()
+    try:
+        for index in range(1_000, 1_500):
+            reader._load_entry("q", index)
+        used_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert limit // 2 < used_bytes <= limit
 
 
 def test_entry_larger_than_the_cache_is_read_once_per_response_and_not_cached() -> None:

@@ -132,7 +132,7 @@ class LogIndex:
         return count
 
 
-ENTRY_COST_BYTES = 256  # memory that an entry takes besides its payload
+ENTRY_COST_BYTES = 320  # memory that an entry takes besides its payload
 
 
 class RecentEntries:
