@@ -180,6 +180,7 @@ ROLES_MAX: Final = 1_000  # The most roles in a cluster.
 ROLES_PER_USER_MAX: Final = 100  # The most roles of one user in one virtual host.
 SESSIONS_MAX: Final = 100_000  # The most sessions in the replicated log.
 SESSIONS_PER_USER_MAX: Final = 50_000  # The most sessions of one user: logins, and consumers that got a message.
+CACHED_PRINCIPALS_MAX: Final = 4_096  # Every login with a JWT is a new principal, so such caches always fill.
 TOKENS_PER_SESSION_MAX: Final = 64  # The most tokens of one session (S-7).
 ENDED_SESSIONS_MAX: Final = 250_000  # The most logged-out Redis sessions that are remembered until their tokens expire.
 CONSUMERS_PER_QUEUE_MAX: Final = 50_000  # The most consumers of one queue.

@@ -127,6 +127,7 @@ class PollReportThrottle:
             return False
         reported[key] = now_s
         reported.move_to_end(key)
-        if len(reported) > limits.POLL_REPORTS_MAX:
+        oldest_s = now_s - limits.POLL_REPORT_MS / 1000  # Sessions end, and an older report holds nothing back.
+        while len(reported) > limits.POLL_REPORTS_MAX or next(iter(reported.values())) < oldest_s:
             reported.popitem(last=False)
         return True

@@ -105,8 +105,9 @@ class ExternalStoreSessions:
     def _update_cache(self, token_hash: bytes, session: StoredSession | None) -> None:
         self._cache.pop(token_hash, None)
         if session is not None:
-            self._cache[token_hash] = session, self._clock.monotonic_s()
-            if len(self._cache) > _CACHE_MAX:
+            self._cache[token_hash] = session, (now_s := self._clock.monotonic_s())
+            oldest_s = now_s - max(REVALIDATE_S, self._outage_s)  # An older confirmation is never used.
+            while len(self._cache) > _CACHE_MAX or next(iter(self._cache.values()))[1] < oldest_s:
                 self._cache.popitem(last=False)
 
     def _caller(self, session: StoredSession) -> Caller:

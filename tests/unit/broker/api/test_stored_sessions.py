@@ -192,6 +192,14 @@ async def test_clusters_sharing_a_session_store_accept_each_others_logins_and_lo
                 await there.publish("q", b"a")
 
 
+async def test_member_drops_cached_sessions_that_no_outage_could_use(api: Api) -> None:
+    for _ in range(3):
+        api.clock.now_s += 0.6 * OUTAGE_S
+        async with api.client() as client:
+            await client.create_queue("q")
+    assert len(api.server.services.api_context.stored_sessions._cache) == 2
+
+
 # --- Redis away ---
 async def test_cached_sessions_survive_a_short_redis_outage_but_logins_are_unavailable(tmp_path: Path) -> None:
     redis = RedisServer(tmp_path).start()

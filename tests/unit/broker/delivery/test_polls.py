@@ -101,3 +101,11 @@ def test_poll_report_cache_evicts_its_oldest_entry_at_the_limit(
         assert reports.is_due(queue, ONE, 1)
     assert not reports.is_due("c", ONE, 1)
     assert reports.is_due("a", ONE, 1), "forgotten, so told once more"
+
+
+def test_poll_reports_of_ended_sessions_are_dropped(clock: ManualClock) -> None:
+    reports = PollReportThrottle(clock)
+    for consumer in (ONE, TWO, THREE):
+        clock.now_s += 0.6 * limits.POLL_REPORT_MS / 1000
+        assert reports.is_due("q", consumer, 1)
+    assert list(reports._reported_s) == [("q", TWO), ("q", THREE)]

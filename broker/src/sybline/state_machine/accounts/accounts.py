@@ -177,7 +177,7 @@ class Accounts:
         if scope is None:
             if (user := self.stored_or_token_user(caller.user)) is None:
                 return principal_of(caller.account, caller.vhost)
-            if len(self._scopes) >= limits.SESSIONS_MAX:
+            if len(self._scopes) >= limits.CACHED_PRINCIPALS_MAX:
                 self._scopes.clear()
             generation = f":{user.created}" if user.created else ""
             scope = self._scopes[caller.principal] = principal_of(caller.account, caller.vhost) + generation

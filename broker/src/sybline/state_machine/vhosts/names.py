@@ -41,7 +41,7 @@ def principal_of(user: str, vhost: int) -> str:
     return f"{user}/{vhost}" if vhost else user
 
 
-@lru_cache(maxsize=limits.SESSIONS_MAX)  # Every message needs this several times on every member.
+@lru_cache(maxsize=limits.CACHED_PRINCIPALS_MAX)  # Every message needs this several times on every member.
 def split_principal(principal: str) -> tuple[str, int]:
     """Return the user and the virtual host. This is the inverse of `principal_of`."""
     user, slash, vhost = principal.partition("/")
