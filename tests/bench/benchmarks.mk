@@ -39,6 +39,8 @@ BENCH.task-cost = tests.bench.task_cost
 BENCH.batch-memory = tests.bench.batch_memory
 ## the memory of a program that lists, counts and deletes a million jobs
 BENCH.listing-memory = tests.bench.listing_memory
+## the memory of members with a limit of 256 MiB while all caches are full, through several compactions; LIMIT=MiB
+BENCH.plateau = tests.bench.plateau $(if $(LIMIT),--limit $(LIMIT))
 ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 BENCH.soak = tests.faults.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 ## the memory of three members while connections come and go, for an hour; MINUTES=n
