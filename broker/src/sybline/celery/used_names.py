@@ -23,7 +23,7 @@ USED: Final = {
         "celery:Celery": "_get_backend() send_task(name,*)",
         "celery.app.amqp:AMQP": "_create_task_sender()",
         "celery.backends.base:Backend": "store_result(task_id,result,state,*) "
-        "mark_as_revoked(task_id,reason,request,*) mark_as_failure(task_id,*) mark_as_retry(task_id,*) "
+        "mark_as_revoked(task_id,reason,request,*) mark_as_failure(task_id,exc,*) mark_as_retry(task_id,*) "
         "apply_chord(header_result_args,*) on_chord_part_return(request,state,*) chord_error_from_stack(callback,exc)",
         "celery.app.control:Control": "broadcast(command,arguments,*)",
         "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*)",

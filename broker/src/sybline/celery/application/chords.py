@@ -4,10 +4,12 @@ Celery still counts the parts and sends the body. This module only decides which
 """
 
 import logging
+import sys
 import threading
 import time
+import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from itertools import islice
@@ -32,6 +34,7 @@ _WAIT_MAX_S: Final = 900.0
 _POLL_S: Final = 0.2
 _IDS_PER_QUERY: Final = 500  # SQLite and Oracle limit them.
 _held_polls: ContextVar[list[Callable[[], object]] | None] = ContextVar("held_polls", default=None)
+_is_repeated: ContextVar[bool] = ContextVar("is_repeated", default=False)
 _body_locks: WeakValueDictionary[str, Any] = WeakValueDictionary()
 log = logging.getLogger(__name__)
 
@@ -52,6 +55,20 @@ def counts_each_run(backend: Any) -> bool:
 
 def _has_greenlets() -> bool:
     return detect_environment() in ("gevent", "eventlet")
+
+
+@contextmanager
+def repeating_report() -> Iterator[None]:
+    """Report a task's end again after an interruption. Unlike a second run, that may take over the end of its chord."""
+    token = _is_repeated.set(True)
+    try:
+        yield
+    finally:
+        _is_repeated.reset(token)
+
+
+def _is_django_error(error: object) -> bool:
+    return (db := sys.modules.get("django.db")) is not None and isinstance(error, db.Error)
 
 
 class ChordCounting(Extension):
@@ -77,6 +94,16 @@ class ChordCounting(Extension):
         for task in waiting:
             is_pending = self._inherited.get_state(task.id) not in states.READY_STATES
             self._inherited.mark_as_failure(task.id, exc, request=task, store_result=is_pending)
+        return outcome
+
+    def mark_as_failure(self, task_id: str, exc: Any, *values: Any, **options: Any) -> Any:
+        """If the backend raises at a task's end, Celery reports that error as the task's failure."""
+        with repeating_report() if _is_django_error(exc) else nullcontext():
+            outcome = self._inherited.mark_as_failure(task_id, exc, *values, **options)
+            links = getattr(options.get("request"), "chain", None)
+            if _is_repeated.get() and _is_guarded(self) and isinstance(links, list):
+                for part in _list_parts(links):  # Celery 5.7 takes a link's stored failure for a finished count.
+                    self.on_chord_part_return(part, states.FAILURE, exc)
         return outcome
 
     def mark_as_revoked(self, task_id: str, reason: str = "", request: Any = None, *values: Any, **options: Any) -> Any:
@@ -221,36 +248,34 @@ def _wait_for(condition: Callable[[], object], timeout_s: float) -> bool:
 
 def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> Any:
     """Keep the counter at 1 until all parts have results. Repeated parts then only bring it there sooner."""
-    from django.db import router, transaction
+    from django.db import Error, router, transaction
     from django_celery_results.models import ChordCounter
 
+    counters = ChordCounter.objects.select_for_update().defer("sub_tasks").filter(group_id=request.group)
+    spare_id = f"spare-{uuid.uuid5(uuid.NAMESPACE_OID, f'{request.group} {request.id}')}"  # Ids can fill the column.
+    spares = ChordCounter.objects.filter(group_id=spare_id)
     with transaction.atomic(using=router.db_for_write(ChordCounter)):
-        counter = ChordCounter.objects.select_for_update().defer("sub_tasks").filter(group_id=request.group).first()
+        counter = counters.first()
+        if counter is None and _is_repeated.get() and spares.update(group_id=request.group):
+            counter = counters.first()
         if counter is None or counter.count > 1:
             return count()
         with transaction.atomic(using=router.db_for_write(backend.TaskModel)):
             found = set(_lock_states(backend, sorted(set(_list_ids(counter.group_result(app=backend.app))))))
             if found <= {states.SUCCESS} and _may_send_before_commit(request.chord):
                 return count()  # If this process dies first, the part's next run still finds the counter.
-    # The error callbacks are the application's code, which must not run in our transaction.
-    if not found <= states.READY_STATES:
-        return None
-    with _restoring_counter(counter):
-        return count()
-
-
-@contextmanager
-def _restoring_counter(counter: Any) -> Iterator[None]:
-    """The backend deletes the counter before it ends the chord. The part's next report needs it if that has failed."""
-    from django import db
-
+        if not found <= states.READY_STATES:
+            return None
+        # The backend deletes the counter before it ends the chord. If that fails, this part's repeated report needs it.
+        ChordCounter.objects.get_or_create(group_id=spare_id, defaults={"sub_tasks": counter.sub_tasks, "count": 1})
+    outcome = count()  # The error callbacks are the application's code, which must not run in our transaction.
     try:
-        yield
-    except db.Error:
-        db.close_old_connections()
-        defaults = {"sub_tasks": counter.sub_tasks, "count": 1}
-        type(counter).objects.get_or_create(group_id=counter.group_id, defaults=defaults)
-        raise
+        spares.delete()
+    except Error as error:  # The part would be reported again, and end the chord twice.
+        log.warning(
+            "The chord %s has ended, but its counter %s stays in the database: %r", request.group, spare_id, error
+        )
+    return outcome
 
 
 def _may_send_before_commit(body: Any) -> bool:
@@ -304,6 +329,7 @@ class _Polling(Extension):
 
     app: Any
     request: Any
+    retry: Callable[..., Exception]
 
     def apply_async(self, *values: Any, **options: Any) -> Any:
         send = partial(self._inherited.apply_async, *values, **options)
@@ -313,10 +339,17 @@ class _Polling(Extension):
         return None  # Celery discards the poll's result.
 
     def run(self, group_id: str, callback: Any, *values: Any, **options: Any) -> Any:
-        if self.request.id and _is_from(self.app.backend, _SQLALCHEMY):
-            callback = maybe_signature(dict(callback), app=self.app)
-            callback.delay = partial(_send_once, self.app.backend, f"body-of-{self.request.id}", callback.delay)
-        return self._inherited.run(group_id, callback, *values, **options)
+        if not (self.request.id and _is_from(self.app.backend, _SQLALCHEMY)):
+            return self._inherited.run(group_id, callback, *values, **options)
+        from sqlalchemy.exc import SQLAlchemyError
+
+        callback = maybe_signature(dict(callback), app=self.app)
+        callback.delay = partial(_send_once, self.app.backend, f"body-of-{self.request.id}", callback.delay)
+        try:
+            return self._inherited.run(group_id, callback, *values, **options)
+        except SQLAlchemyError as error:  # Celery polls again only if it cannot read the states.
+            again = {"countdown": options.get("interval"), "max_retries": options.get("max_retries")}
+            raise self.retry(exc=error, **again) from error
 
 
 @contextmanager

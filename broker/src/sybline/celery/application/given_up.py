@@ -14,7 +14,7 @@ from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.celery.application.broker_calls import call_broker
-from sybline.celery.application.chords import count_lost_part
+from sybline.celery.application.chords import count_lost_part, repeating_report
 from sybline.celery.application.result_guards import renew_django_connections
 from sybline.celery.envelope import MALFORMED
 from sybline.jobs import orphans
@@ -78,6 +78,7 @@ def fail_message(app: Any, message: Any, error: Exception) -> Ending:
     return Ending.UNSTARTED if is_stored else Ending.UNSTARTED | Ending.UNSTORED
 
 
+@repeating_report()
 def end_orphan(app: Any, message: Any) -> bool:
     """End a task whose worker has died, or could not store its result. Return False if that must be tried again."""
     if (has_succeeded := pass_on_success(app, message)) is not False:

@@ -36,7 +36,7 @@ class ResultGuard(ChordCounting):
     """A mixin for a result backend. It also guards the results that a revocation stores for a chord's later parts."""
 
     def mark_as_failure(self, task_id: str, *values: Any, **options: Any) -> Any:
-        return self._end_task(self._inherited.mark_as_failure, task_id, values, options)
+        return self._end_task(super().mark_as_failure, task_id, values, options)
 
     def mark_as_revoked(self, task_id: str, *values: Any, **options: Any) -> Any:
         return self._end_task(super().mark_as_revoked, task_id, values, options)
