@@ -8,6 +8,7 @@ import contextlib
 import copy
 import struct
 from array import array
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -119,7 +120,8 @@ class PageFile:
         self._sizes = array("I")
         self._sums = array("I")
         self._offsets = array("Q")
-        self._row_of: dict[int, int] = {}
+        self._pages = array("Q")
+        self._rows_by_page = array("I")  # A dict would take 100 bytes a page, also for the many that are dead.
         if not files.exists(path):
             raise CorruptData(path, 0, "the file is missing, and the checkpoint needs it")
         with read_errors_as_corruption(path):
@@ -160,21 +162,27 @@ class PageFile:
         if crc32(end[: _COUNT.size], crc32(index, crc32(header))) != checksum:
             raise CorruptData(path, index_at, "the page index fails its checksum")
         offset = _HEADER.size
-        for row, (page, size, crc) in enumerate(_ROW.iter_unpack(index)):
-            self._row_of[page] = row
+        for page, size, crc in _ROW.iter_unpack(index):
+            self._pages.append(page)
             self._offsets.append(offset)
             self._sizes.append(size)
             self._sums.append(crc)
             offset += size
         if offset != index_at:
             raise CorruptData(path, index_at, "the page sizes in the index do not add up to the size of the page data")
+        self._rows_by_page.extend(sorted(range(rows), key=self._pages.__getitem__))
+
+    def _find_row(self, page: int) -> int | None:
+        rows = self._rows_by_page
+        at = bisect_left(rows, page, key=self._pages.__getitem__)
+        return rows[at] if at < len(rows) and self._pages[rows[at]] == page else None
 
     def __contains__(self, page: int) -> bool:
-        return page in self._row_of
+        return self._find_row(page) is not None
 
     def sizes(self) -> Iterator[tuple[int, int]]:
         """Yield the number and the size of each page."""
-        return zip(self._row_of, self._sizes, strict=True)
+        return zip(self._pages, self._sizes, strict=True)
 
     def read(self, page: int) -> bytes:
         """Return a page.
@@ -182,14 +190,14 @@ class PageFile:
         Raises:
             CorruptData: the page was damaged since it was written.
         """
-        row = self._row_of[page]
+        if (row := self._find_row(page)) is None:
+            raise KeyError(page)
         with read_errors_as_corruption(self.path):
-            return self._verify_page_checksum(page, self._file.read_at(self._offsets[row], self._sizes[row]))
+            return self._verify_page_checksum(row, self._file.read_at(self._offsets[row], self._sizes[row]))
 
-    def _verify_page_checksum(self, page: int, data: bytes) -> bytes:
-        row = self._row_of[page]
+    def _verify_page_checksum(self, row: int, data: bytes) -> bytes:
         if len(data) != self._sizes[row] or crc32(data) != self._sums[row]:
-            raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
+            raise CorruptData(self.path, self._offsets[row], f"page {self._pages[row]} fails its checksum")
         return data
 
     def reopened(self, files: ReadableFiles) -> "PageFile":
@@ -207,11 +215,10 @@ class PageFile:
         """
         window, start = b"", 0  # A read for each small page would be slow without the page cache.
         with read_errors_as_corruption(self.path):
-            for page, row in self._row_of.items():
-                offset, size = self._offsets[row], self._sizes[row]
+            for row, (offset, size) in enumerate(zip(self._offsets, self._sizes, strict=True)):
                 if offset + size > start + len(window):
                     window, start = self._file.read_at(offset, max(size, limits.SCRUB_STEP_BYTES)), offset
-                self._verify_page_checksum(page, window[offset - start : offset - start + size])
+                self._verify_page_checksum(row, window[offset - start : offset - start + size])
 
     def close(self) -> None:
         """Close the file; may be called again."""
