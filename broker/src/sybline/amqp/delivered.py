@@ -11,7 +11,7 @@ from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RECEIPT_HEADER, REDRIVEN_HEADER
 from sybline.amqp_codec.fields import encode_short_string
-from sybline.amqp_codec.frames import append_deliveries, append_message
+from sybline.amqp_codec.frames import FRAME_HEAD, METHOD_FRAME, append_deliveries, append_message, content_frames
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import GROUP_HEADER, split_around_header
 from sybline.delivery.rows import Row, Rows
@@ -34,15 +34,38 @@ _COUNT_MAX: Final = (1 << 32) - 1
 
 def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, read: Rows) -> bytes:
     """Assign delivery tags, and encode the messages as basic.deliver frames, or as basic.get-ok for a basic.get."""
+    if not owner.consumer.uses_leases:
+        return _encode_for_reader(client, channel, tags, owner, read)
     head, tail = _DELIVER + owner.encoded_tag, b""
     if owner.consumer.is_poller:
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.key) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
-    sets, frame_bytes_max = list(map(delivered_properties, read.headers)), client.wire.frame_bytes_max
-    uses_leases, attempts = owner.consumer.uses_leases, client.machine().job_attempts(owner.consumer.key)
-    is_resumable = owner.consumer.is_resumable
+    frame_bytes_max, is_resumable = client.wire.frame_bytes_max, owner.consumer.is_resumable
+    for row, properties, rest in _describe_rows(client, owner, read):
+        first, count = row.position, row.count
+        numbers = range(tags.last + 1, tags.last + 1 + count)
+        tags.last += count
+        if is_resumable:
+            for at, tag in enumerate(numbers):
+                marked = add_receipt(properties, client, owner.queue_number, first + at, row)
+                body = row.bodies[at * row.size : (at + 1) * row.size]
+                append_message(chunks, channel, head + tag.to_bytes(8) + rest + tail, marked, body, frame_bytes_max)
+        else:
+            append_deliveries(chunks, channel, (head, numbers, rest + tail), properties, row.bodies, frame_bytes_max)
+        if owner.no_ack:
+            owner.buffer_settlement("ack", first, count)
+        else:
+            for position, tag in enumerate(numbers, first):
+                tags.unacked[tag] = owner, position
+    return b"".join(chunks)
+
+
+def _describe_rows(client: Client, owner: AmqpConsumer, read: Rows) -> list[tuple[Row, bytes, bytes]]:
+    """Return each row with its properties, and with the fields of its method that follow the delivery tag."""
+    sets, attempts = list(map(delivered_properties, read.headers)), client.machine().job_attempts(owner.consumer.key)
+    described = []
     for row in read.rows:
-        first, count, routing, earlier = row.position, row.count, row.routing, row.delivery.acquired_count - 1
+        routing, earlier = row.routing, row.delivery.acquired_count - 1
         route, properties = (routing.exchange, routing.routing_key), sets[read.headers[row.headers]]
         if routing.group and not is_amqp_header_set(row.headers):
             properties = add_header(properties, GROUP_HEADER, routing.group)
@@ -56,34 +79,41 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
             properties = add_delivery_metadata(
                 properties, routing.priority, counted, dead_letter_info, route, wall_time(client.context.api_context)
             )
-        rest = (
-            (b"\1" if earlier else b"\0")
-            + _encode_route((dead_letter_info is not None and dead_letter_info.route) or route)
-            + tail
-        )
-        numbers = range(tags.last + 1, tags.last + 1 + count)
-        tags.last += count
-        if is_resumable:
-            for at, tag in enumerate(numbers):
-                marked = add_receipt(properties, client, owner.queue_number, first + at, row)
-                body = row.bodies[at * row.size : (at + 1) * row.size]
-                append_message(chunks, channel, head + tag.to_bytes(8) + rest, marked, body, frame_bytes_max)
-        elif uses_leases:
-            append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
-        else:
-            if is_revocation_stream(owner.consumer.queue):  # It bounds the date in the record.
-                stored_ms = wall_time(client.context.api_context)(row.published_ms)
-                properties = add_header(properties, STORED_AT_HEADER, str(stored_ms // 1000))
-            (before, after), size = split_around_offset_header(properties), row.size
-            for at, tag in enumerate(numbers):
-                with_offset, body = before + (first + at).to_bytes(8) + after, row.bodies[at * size : (at + 1) * size]
-                append_message(chunks, channel, head + tag.to_bytes(8) + rest, with_offset, body, frame_bytes_max)
-        if owner.no_ack:
-            owner.buffer_settlement("ack", first, count)
-        else:
-            for position, tag in enumerate(numbers, first):
-                tags.unacked[tag] = owner, position
+        route = (dead_letter_info is not None and dead_letter_info.route) or route
+        described.append((row, properties, (b"\1" if earlier else b"\0") + _encode_route(route)))
+    return described
+
+
+def _encode_for_reader(client: Client, channel: int, tags: DeliveryTags, owner: AmqpConsumer, read: Rows) -> bytes:
+    """Encode the messages of a stream. Readers that share rows differ only in their consumer and delivery tags."""
+    key = channel, client.wire.frame_bytes_max, owner.counts_deliveries
+    if read.encoded[0] != key:
+        read.encoded = key, _encode_contents(client, channel, owner, read)
+    head, chunks = _DELIVER + owner.encoded_tag, list[bytes | memoryview]()
+    for offset, rest, content in read.encoded[1]:
+        tags.last = tag = tags.last + 1
+        tags.unacked[tag] = owner, offset
+        chunks += FRAME_HEAD.pack(METHOD_FRAME, channel, len(head) + 8 + len(rest)), head, tag.to_bytes(8), rest
+        chunks += content
     return b"".join(chunks)
+
+
+def _encode_contents(
+    client: Client, channel: int, owner: AmqpConsumer, read: Rows
+) -> list[tuple[int, bytes, list[bytes | memoryview]]]:
+    """Return the offset of each message of a stream, the end of its method, and its further frames."""
+    is_dated, frame_bytes_max, contents = is_revocation_stream(owner.consumer.queue), client.wire.frame_bytes_max, []
+    for row, described, rest in _describe_rows(client, owner, read):
+        properties, size = described, row.size
+        if is_dated:  # This bounds the date in the record.
+            stored_ms = wall_time(client.context.api_context)(row.published_ms)
+            properties = add_header(properties, STORED_AT_HEADER, str(stored_ms // 1000))
+        before, after = split_around_offset_header(properties)
+        for at in range(row.count):
+            offset, body = row.position + at, row.bodies[at * size : (at + 1) * size]
+            frames = content_frames(channel, before + offset.to_bytes(8) + after, body, frame_bytes_max)
+            contents.append((offset, rest, frames))
+    return contents
 
 
 def add_receipt(properties: bytes, client: Client, queue_number: int, position: int, row: Row) -> bytes:

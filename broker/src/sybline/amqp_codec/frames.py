@@ -51,6 +51,17 @@ def append_message(
         chunks += (FRAME_HEAD.pack(BODY_FRAME, channel, len(part)), part, _END)
 
 
+def content_frames(channel: int, properties: bytes, body: memoryview, frame_bytes_max: int) -> list[bytes | memoryview]:
+    """Return the frames of a message from the end marker of its method frame on."""
+    size = len(body)
+    if 0 < size <= frame_bytes_max - FRAME_OVERHEAD_BYTES:
+        head = _HEADER_FRAME_HEAD.pack(HEADER_FRAME, channel, CONTENT_HEAD.size + len(properties), BASIC_CLASS, 0, size)
+        return [_END, head, properties, _END, FRAME_HEAD.pack(BODY_FRAME, channel, size), body, _END]
+    chunks: list[bytes | memoryview] = []
+    append_message(chunks, channel, b"", properties, body, frame_bytes_max)
+    return chunks[2:]
+
+
 def append_deliveries(
     chunks: list[bytes | memoryview],
     channel: int,

@@ -1,7 +1,7 @@
 """Leased messages with their bodies, in the protocol-independent form that adapters encode."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
@@ -47,6 +47,7 @@ class Rows:
         "_last_routing",
         "body_bytes",
         "dead_letter_info",
+        "encoded",
         "has_routing",
         "headers",
         "messages",
@@ -62,6 +63,8 @@ class Rows:
         self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
         self.has_routing = False  # Whether any row has routing metadata other than the queue's name.
         self.messages = self.body_bytes = 0
+        # Readers of a stream may share rows. An adapter keeps its last encoding here, with what that depends on.
+        self.encoded: tuple[object, Any] = (None, None)
         self._bytes = 0  # The size of all bodies and metadata.
         self._last_info: DeadLetterInfo | None = None
         self._last_routing = RoutingMetadata(queue)

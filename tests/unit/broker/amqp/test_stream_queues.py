@@ -35,6 +35,24 @@ async def test_stream_delivery_carries_its_offset_and_its_original_properties(am
         assert (await channel.receive()).properties == own | {"headers": own.get("headers", {}) | {OFFSET: offset}}
 
 
+async def test_readers_of_the_same_message_get_it_with_their_own_channels_and_tags(amqp: Amqp) -> None:
+    publisher, readers = await open_stream(amqp, {}), []
+    for tag, start in (("a", "next"), ("longer", "first"), ("c", "next"), ("d", "next")):
+        channel = await readers[0][0].client.channel() if tag == "c" else await amqp.channel()
+        await channel.call("basic.qos", prefetch_count=10)
+        await channel.call("basic.consume", queue="s", consumer_tag=tag, arguments={OFFSET: start})
+        if start == "first":
+            await channel.receive()
+        readers.append((channel, tag, int(start == "first")))
+    for offset, body in enumerate((b"one", b"", b"three"), 1):
+        publisher.publish("s", body)
+        for channel, tag, earlier in readers:
+            got = await channel.receive()
+            assert (got["consumer_tag"], got["delivery_tag"]) == (tag, earlier + offset)
+            assert (got.body, got.properties["headers"]) == (body, {OFFSET: offset})
+            channel.send("basic.ack", delivery_tag=got["delivery_tag"])
+
+
 @pytest.mark.parametrize("arguments", [{}, {OFFSET: "next"}, {OFFSET: 1000}])
 async def test_consumer_at_the_end_of_a_stream_gets_only_new_messages_and_is_cancelled_on_queue_delete(
     amqp: Amqp, arguments: dict[str, Any]

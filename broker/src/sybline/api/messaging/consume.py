@@ -12,6 +12,7 @@ from typing import Final
 
 import grpc
 
+from sybline import limits
 from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import get_nonblocking_writer, read_each
 from sybline.api.messaging.consume_request import (
@@ -54,6 +55,7 @@ from sybline.v1 import streams_pb2 as pb
 
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
+_SHARED_BYTES_MAX: Final = 16 * limits.KIB  # Readers of a stream share so large an encoding, which costs a copy.
 _GRPC_JS: Final = "grpc-node-js/"  # In the user agent.
 _OWN_AGENTS: Final = ("grpc-python-asyncio/", "sybline-python")
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
@@ -435,8 +437,17 @@ class ConsumeStream:
     def _encode(self, rows: Rows) -> bytes:
         self._consumer.on_sent(rows)
         response = self._begin_response()
-        if not self._consumer.uses_leases:
-            response.history = self._marks.issue()
+        if self._consumer.uses_leases:
+            return self._encode_messages(rows, response)
+        response.history = self._marks.issue()
+        if rows.body_bytes > _SHARED_BYTES_MAX:
+            return self._encode_messages(rows, response)
+        if rows.encoded[0] is not pb.ConsumeResponse:
+            rows.encoded = pb.ConsumeResponse, self._encode_messages(rows, pb.ConsumeResponse())
+        messages: bytes = rows.encoded[1]
+        return response.SerializeToString() + messages  # protobuf merges the two.
+
+    def _encode_messages(self, rows: Rows, response: pb.ConsumeResponse) -> bytes:
         fill_response(rows, response, wall_time(self._api_context))
         return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)
 

@@ -1,5 +1,6 @@
 """Reads the bodies of retained messages, and applies the filters of readers."""
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from time import perf_counter
 from typing import cast
@@ -19,6 +20,17 @@ class StreamBodies(BodyReader):
     """Reads the bodies of stream messages. It has its own cache, so that a replay evicts nothing that queues need."""
 
     decoding_s = 0.0  # The time that it has spent on entries that were not cached.
+    _shared: tuple[QueueKey, Sequence[Delivery], Rows] | None = None  # The last read of this turn of the event loop.
+
+    def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
+        """Give the same rows to all readers that get the same messages now, as those at the tail of a stream do."""
+        if (shared := self._shared) is not None and shared[1] == deliveries and shared[0] == queue:
+            return shared[2]
+        if (rows := super().read_now(queue, deliveries)) is not None:
+            if shared is None:  # The rows would keep their entries in memory, beyond the limit of the cache.
+                asyncio.get_running_loop().call_soon(setattr, self, "_shared", None)
+            self._shared = queue, deliveries, rows
+        return rows
 
     def _with_dead_letter_info(
         self, queue: QueueKey, deliveries: Sequence[Delivery]

@@ -63,7 +63,8 @@ class StreamReader(Consumer):
 
     # --- turns ---
     def schedule_if_ready(self) -> None:
-        if self.wants_more():
+        # At the end of the stream, credit changes nothing, unless a named reader has something to deliver again.
+        if self.wants_more() and (self.is_named or not self._turns.is_waiting(self, self._cursor)):
             self._turns.register(self)
 
     def deliver_next_batch(self, *, is_short: bool) -> int:
@@ -86,7 +87,7 @@ class StreamReader(Consumer):
         self._track_lag(stream, deliveries)
         if deliveries:
             self._leases.append(deliveries)
-        else:
+        if not deliveries or self._cursor == stream.next_offset:
             self._turns.schedule_at_offset(self, stream.next_offset)
         self._free_shared_credit()
         if deliveries or self.missed > missed:
@@ -99,8 +100,8 @@ class StreamReader(Consumer):
         Only such readers are throttled. A throttled reader whose lag grows might never reach the end of the stream.
         """
         now_ms = self._turns.now_ms() + self._machine().log_time_converter.timer_offset_ms
-        if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
-            lag = stream.next_offset - self._cursor
+        lag = stream.next_offset - self._cursor
+        if lag and deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
             self.is_catching_up, self._least_lag = lag < self._least_lag, min(lag, self._least_lag)
         else:
             self.is_catching_up, self._least_lag = False, inf

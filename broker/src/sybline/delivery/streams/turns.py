@@ -66,6 +66,10 @@ class ReaderScheduler:
             self._log.on_applied(self._on_applied, is_awaited=lambda: bool(self._waiting))
         self._waiting.setdefault(reader.number, {})[reader] = offset
 
+    def is_waiting(self, reader: ScheduledReader, offset: int) -> bool:
+        """Return whether a reader will be scheduled once its stream has this offset."""
+        return reader.number in self._waiting and self._waiting[reader.number].get(reader) == offset
+
     def retry(self, reader: ScheduledReader) -> None:
         """Schedule a retry for a reader that is waiting for a repair, or is on standby."""
         if not self._retrying:
