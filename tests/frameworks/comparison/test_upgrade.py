@@ -12,6 +12,7 @@ import pytest
 import sybline
 from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import queues_pb2 as pb
+from tests.frameworks.comparison import environments
 from tests.frameworks.comparison.harness import CURRENT, Side, compare_with_releases
 from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
@@ -178,9 +179,14 @@ async def readers(side: Side) -> None:
     )
 
 
+async def namespace(side: Side) -> None:
+    side.layers = [environments.layer("celery-5.6")]  # Celery 5.7 prefers the assigned value.
+    await side.shell("shell", "namespace_app").run("send_with_both()")
+
+
 # Each is compared from this state version on.
 SINCE = dict.fromkeys((jobs, schedulers, administration, neighbours, revocations), 8)
-SINCE |= {fixtures: 9, stall: 9, shutdown: 10, readers: 10}
+SINCE |= {fixtures: 9, stall: 9, shutdown: 10, readers: 10, namespace: 10}
 
 
 @pytest.mark.parametrize("scenario", SINCE)
