@@ -96,7 +96,7 @@ class Run:
 
     async def follow(self, plan: plans.Plan, makes: Mapping[str, Make]) -> None:
         """Measure the brokers in turn in each series, so that a slow minute of the machine does not hit only one."""
-        if plans.is_only_celery(plan):
+        if plans.is_only_jobs(plan):
             await self._on_running_clusters(plan, {name: make() for name, make in makes.items()})
             return
         for series in range(1, max(part.series for part in plan) + 1):
@@ -183,7 +183,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         arguments.plan in (network_disk.PLAN, network_disk.CELERY_PLAN),
     )
     makes = install(names, python, arguments.release, is_slow=is_slow)
-    needs_go = arguments.hold or not plans.is_only_celery(plan)
+    needs_go = arguments.hold or not plans.is_only_jobs(plan)
     setup = Setup(
         directory, _installed(installing.build_go_programs, "Go clients") if needs_go else None, arguments.seconds
     )
@@ -198,7 +198,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
     where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}"
     runs = f"{max(part.series for part in plan)} runs of {arguments.seconds or celery_tasks.MEASURE_S:g} s"
-    where += f", in {runs}." if plans.is_only_celery(plan) else "."
+    where += f", in {runs}." if plans.is_only_jobs(plan) else "."
     run = Run(setup, is_slow=is_slow)
     try:
         async with asyncio.timeout(60 * arguments.minutes):
@@ -234,7 +234,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument(
-        "--seconds", type=seconds, help="of each measurement (default: 10 for Celery, 3 for a fleet, else 1)"
+        "--seconds", type=seconds, help="of each measurement (default: 10 for jobs, 3 for a fleet, else 1)"
     )
     parser.add_argument("--series", type=integer_parser(1, SERIES_MAX), help="runs of each measurement")
     parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=180, help="time limit (default: 180)")

@@ -2,22 +2,17 @@
 
 import json
 import os
-import struct
 import time
 from collections.abc import Callable
-from pathlib import Path
 from timeit import timeit
 from typing import Any
 
 from celery import Celery, group
 from celery.signals import worker_ready
 
-BACKLOG_MAX = 200  # producers pause above it, so the rate is one that the workers keep up with
-PAUSE_S = 0.01
-TEXT = "x" * 200
-TIME = struct.Struct("d")
+from tests.bench.peers.job_counts import DONE, SEEN, TEXT, TIMES, count, keep_sending, say_ready
+
 URL, QUEUE = os.environ["BENCH_BROKER"], os.environ["BENCH_QUEUE"]
-SENT, DONE, SEEN, TIMES = map(Path, ("tasks-sent", "tasks-done", "tasks-seen", "send-times"))
 
 app = Celery("bench", broker=URL)
 if os.environ["BENCH_SETUP"]:
@@ -26,15 +21,6 @@ if os.environ["BENCH_SETUP"]:
     sybline.celery.setup(app)
 app.conf.update(task_default_queue=QUEUE, task_ignore_result=True, worker_enable_remote_control=False)
 app.conf.update(json.loads(os.environ["BENCH_SETTINGS"]))
-
-
-def count(path: Path) -> None:
-    with path.open("ab") as file:
-        file.write(TIME.pack(time.monotonic()))
-
-
-def say_ready(*_: object, **__: object) -> None:
-    os.write(1, b"bench: ready\n")  # a worker redirects sys.stdout to its log
 
 
 @app.task(name="count")
@@ -51,16 +37,7 @@ def work(*arguments: str) -> None:
 
 def produce() -> None:
     """Send tasks as fast as the workers run them. With a result backend, wait for each result."""
-    task.delay("")
-    count(SENT)
-    say_ready()
-    while True:
-        while SENT.stat().st_size - DONE.stat().st_size > BACKLOG_MAX * TIME.size:
-            time.sleep(PAUSE_S)
-        result = task.delay(TEXT)
-        count(SENT)
-        if not task.ignore_result:
-            result.get()
+    keep_sending(lambda: task.delay(TEXT) if task.ignore_result else task.delay(TEXT).get())
 
 
 def time_calls(call: Callable[[], object], seconds: float) -> list[float]:

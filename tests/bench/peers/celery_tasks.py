@@ -1,17 +1,16 @@
 """What a Celery team runs: a steady flow of tasks, and a large batch."""
 
 import asyncio
-import itertools
 import json
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from statistics import mean, median
 
 import sybline
 from tests.bench.peers.brokers import Broker
-from tests.bench.peers.celery_processes import WAIT_S, Application
+from tests.bench.peers.job_processes import WAIT_S, Application, new_queue, running
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.sybline import SyblineMembers
 from tests.bench.peers.table import Row
@@ -29,10 +28,9 @@ LATE_ACKS, PREFETCH_1 = {"task_acks_late": True}, {"worker_prefetch_multiplier":
 PREFETCH_4 = {"worker_prefetch_multiplier": 4}
 RESULTS = {"task_ignore_result": False}
 DURABLE = {"broker_transport_options": {"confirm_publish": True}, "task_default_queue_type": "quorum"}
-DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", TABLE), Row(f"sending a `group` of {GROUP:,}", "/s", TABLE)
+DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", MAIN), Row(f"sending a `group` of {GROUP:,}", "/s", MAIN)
 CLIENT_RATE = Row("a backlog on the Python client, without Celery", "/s", TABLE)
 Settings = Mapping[str, object]
-_queues = (f"tasks-{number}" for number in itertools.count())
 
 
 def choose_settings(broker: Broker, url: str, *, is_plain: bool) -> tuple[bool, Settings]:
@@ -48,25 +46,18 @@ def choose_settings(broker: Broker, url: str, *, is_plain: bool) -> tuple[bool, 
     return broker.kind != "single", {}
 
 
-@contextmanager
 def _application(
     broker: Broker, setup: Setup, url: str, settings: Settings, *, is_plain: bool = False, queue: str = ""
-) -> Iterator[Application]:
+) -> AbstractContextManager[Application]:
     has_setup, common = choose_settings(broker, url, is_plain=is_plain)
     environment = {
         "BENCH_BROKER": url,
-        "BENCH_QUEUE": queue or next(_queues),
+        "BENCH_QUEUE": queue or new_queue(),
         "BENCH_SETTINGS": json.dumps({**common, **settings}),
         "BENCH_SETUP": "1" if has_setup else "",
         "C_FORCE_ROOT": "1",
     }
-    application = Application(setup.directory, environment)
-    try:
-        yield application
-    except (RuntimeError, AssertionError, ZeroDivisionError) as error:
-        raise RuntimeError(f"{error}; Celery printed: {application.log[-1000:]}") from error
-    finally:
-        application.stop()
+    return running("celery_app", setup.directory, environment)
 
 
 def _start_workers(application: Application, workers: int, *further: str, has_events: bool = False) -> None:
@@ -96,7 +87,7 @@ class Load:
     @property
     def rows(self) -> dict[str, Row]:
         return {
-            "per_s": Row(self.title, "/s", TABLE if self.is_plain else MAIN),
+            "per_s": Row(self.title, "/s", TABLE if self.is_plain or self.has_events or self.settings else MAIN),
             "members_us": Row(f"{self.title}: CPU of all members", "µs", COST),
             "commits": Row(f"{self.title}: commits", "", COST),
         }
@@ -120,18 +111,26 @@ class Load:
         if self.has_events:
             application.start("monitor")
         _start_workers(application, WORKERS, has_events=self.has_events)
-        await application.wait_until_ready()
-        for _ in range(PRODUCERS):
-            application.start("produce")
-        await application.wait_until_ready()
-        await asyncio.sleep(WARM_UP_S)
-        first, before, began_s = await _read_counters(broker, application), len(application.times()), time.monotonic()
-        await asyncio.sleep(seconds)
-        last, tasks = await _read_counters(broker, application), len(application.times()) - before
-        figures = {"per_s": tasks / (time.monotonic() - began_s)}
-        if self.has_events and (seen := len(application.times("tasks-seen"))) < SEEN_SHARE_MIN * (before + tasks):
-            raise RuntimeError(f"the monitor saw only {seen} of {before + tasks} tasks")
-        return figures | {name: (last[name] - first[name]) / tasks for name in first}
+        figures = await measure_flow(broker, application, seconds)
+        done = len(application.times())
+        if self.has_events and (seen := len(application.times("tasks-seen"))) < SEEN_SHARE_MIN * done:
+            raise RuntimeError(f"the monitor saw only {seen} of {done} tasks")
+        return figures
+
+
+async def measure_flow(broker: Broker, application: Application, seconds: float) -> dict[str, float]:
+    """Add the producers to an application's workers, and return the rate and the counters for each task."""
+    await application.wait_until_ready()
+    for _ in range(PRODUCERS):
+        application.start("produce")
+    await application.wait_until_ready()
+    await asyncio.sleep(WARM_UP_S)
+    first, before, began_s = await _read_counters(broker, application), len(application.times()), time.monotonic()
+    await asyncio.sleep(seconds)
+    last, tasks = await _read_counters(broker, application), len(application.times()) - before
+    return {"per_s": tasks / (time.monotonic() - began_s)} | {
+        name: (last[name] - first[name]) / tasks for name in first
+    }
 
 
 @dataclass(frozen=True)
@@ -147,7 +146,9 @@ class Batch:
 
     @property
     def rows(self) -> tuple[Row, ...]:
-        return *((DELAY, GROUP_RATE) if self.tasks == GROUP else ()), Row(self.title, "/s", TABLE)
+        if self.tasks == GROUP:
+            return DELAY, GROUP_RATE, Row(self.title, "/s", MAIN)
+        return (Row(self.title, "/s", TABLE),)
 
     async def measure(self, broker: Broker, setup: Setup) -> Values:
         if (url := await broker.celery_url()) is None:
@@ -156,7 +157,7 @@ class Batch:
 
         async def run_backlog(left_s: float) -> tuple[int, float]:
             sending_s = seconds if DELAY in self.rows and not values else 0.0
-            queues = list(itertools.islice(_queues, 1 + self.idle_queues))
+            queues = [new_queue() for _ in range(1 + self.idle_queues)]
             with _application(broker, setup, url, self.settings, queue=queues[0]) as application:
                 application.start("fill", sending_s, self.tasks, self.task_s)
                 await application.wait_until_ready()
@@ -164,7 +165,7 @@ class Batch:
                 if sending_s:
                     values.update({DELAY: 1e3 * median(calls_s), GROUP_RATE: self.tasks / mean(groups_s)})
                 _start_workers(application, 1, f"--queues={','.join(queues)}")
-                return await _time_backlog(application, len(calls_s) + self.tasks * len(groups_s), left_s)
+                return await time_backlog(application, len(calls_s) + self.tasks * len(groups_s), left_s)
 
         values[self.rows[-1]] = await measure_backlogs(run_backlog, seconds)
         tell(f"{broker.title}, {self.name}: {' '.join(f'{value:,.2f}' for value in values.values())}")
@@ -180,7 +181,7 @@ async def measure_backlogs(run_backlog: Callable[[float], Awaitable[tuple[int, f
     return all_tasks / all_s
 
 
-async def _time_backlog(application: Application, tasks: int, seconds: float) -> tuple[int, float]:
+async def time_backlog(application: Application, tasks: int, seconds: float) -> tuple[int, float]:
     """Return the tasks and seconds of a backlog after its warm-up, until it is done or the time is over."""
     first = round(WARM_UP_SHARE * tasks)
 
@@ -198,19 +199,19 @@ async def _measure_client(broker: Broker, setup: Setup) -> Values:
         return {}
 
     async def run_backlog(left_s: float) -> tuple[int, float]:
-        await broker.create_queue(queue := next(_queues))
+        await broker.create_queue(queue := new_queue())
         async with sybline.connect(url) as client:
             await client.publish_many(queue, [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
         with _application(broker, setup, url, {}, is_plain=True, queue=queue) as application:
             application.start("work_without_celery", CHILDREN)
-            return await _time_backlog(application, CLIENT_BACKLOG, left_s)
+            return await time_backlog(application, CLIENT_BACKLOG, left_s)
 
     return {CLIENT_RATE: await measure_backlogs(run_backlog, setup.seconds or MEASURE_S)}
 
 
 LOADS = (
     Load("celery-setup", "a steady flow"),
-    Load("celery-events", "… with task events and a monitor", has_events=True),
+    Load("celery-events", "a steady flow with task events and a monitor", has_events=True),
     Load("celery-redis-results", "… awaiting each result from Redis", RESULTS, has_redis_backend=True),
     Load("celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", **RESULTS}),
     Load("celery", "a steady flow without `setup`, with late acks", is_plain=True),
@@ -218,7 +219,7 @@ LOADS = (
 )
 BATCHES = (
     Batch("celery-backlog", "running that backlog", GROUP),
-    Batch("celery-ten-queues", "… on a worker with ten queues, nine of them idle", 4_000, idle_queues=9),
+    Batch("celery-ten-queues", "a backlog on a worker with ten queues, nine of them idle", 4_000, idle_queues=9),
     Batch("celery-10ms", "… of 10 ms tasks", 2_000, 0.01),
     Batch("celery-100ms", "… of 100 ms tasks", 230, 0.1),
     Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 4_000, settings=PREFETCH_4),

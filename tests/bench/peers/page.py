@@ -8,7 +8,7 @@ from dataclasses import astuple
 from pathlib import Path
 from statistics import median
 
-from tests.bench.peers import celery_tasks, network_disk, table
+from tests.bench.peers import celery_tasks, dramatiq_jobs, network_disk, table
 from tests.bench.peers.brokers import MEMBERS
 from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, MANY_QUEUES, flow_rows
 from tests.bench.peers.scenarios import PYTHON
@@ -27,7 +27,8 @@ PAGES = {  # of the tables that are not on the main page
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 ONLY_PRINTED = {PYTHON}
-_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, network_disk.CELERY_TABLE)  # These tables need no column for gRPC.
+# These tables need no column for gRPC.
+_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, dramatiq_jobs.TABLE, network_disk.CELERY_TABLE)
 _LEFT_OUT = ("release", "unsafe")
 
 

@@ -5,20 +5,29 @@ from dataclasses import dataclass
 
 from tests.bench.peers import network_disk
 from tests.bench.peers.celery_tasks import CELERY, MAIN, SERIES
+from tests.bench.peers.dramatiq_jobs import DRAMATIQ
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
 from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 from tests.bench.peers.streams import STREAMS
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream", "redis")
+JOBS = (*CELERY, *DRAMATIQ)
 # In the order in which they run.
-SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, *CELERY, *MANY_CONSUMERS, STREAMS)
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, *JOBS, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
 MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-100", "rate-1000", "one", "calls-8")
-CELERY_ROWS = tuple(each.name for each in CELERY)
+JOB_ROWS = tuple(each.name for each in JOBS)
 MAIN_CELERY_ROWS = tuple(each.name for each in CELERY if each.rows[0].table == MAIN)
-FURTHER_CELERY_ROWS = ("celery", "celery-backlog", "celery-100ms", "celery-prefetch-4")
+FURTHER_CELERY_ROWS = (
+    "celery-events",
+    "celery-redis-results",
+    "celery-results",
+    "celery",
+    "celery-100ms",
+    "celery-prefetch-4",
+)
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
@@ -48,10 +57,11 @@ PLANS: dict[str, Plan] = {
     network_disk.CELERY_PLAN: (
         Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-backlog"), SERIES),
     ),
+    "dramatiq": (Part((*OVER_AMQP, "redis"), [each.name for each in DRAMATIQ], SERIES),),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in FLOWS]),
-        Part((*SYNCING, "redis"), CELERY_ROWS, SERIES),
+        Part((*SYNCING, "redis"), JOB_ROWS, SERIES),
         Part((*SYNCING, "jetstream"), [each.name for each in (*IN_GO, *IN_PYTHON)]),
         Part(COMPARED, ("failover",)),
         Part(("sybline",), ("consumers",), series=1),
@@ -75,12 +85,12 @@ def narrowed(plan: Plan, names: Collection[str], series: int | None) -> Plan:
     ]
 
 
-def is_only_celery(plan: Plan) -> bool:
+def is_only_jobs(plan: Plan) -> bool:
     """Return whether a plan needs neither Go nor new clusters."""
-    return all(name in CELERY_ROWS for part in plan for name in part.scenarios)
+    return all(name in JOB_ROWS for part in plan for name in part.scenarios)
 
 
 def scenarios_of(plan: Plan, broker: str, series: int) -> list[Scenario]:
     """Return what runs on a broker in one series, counted from 1."""
     names = {name for part in plan if broker in part.brokers and series <= part.series for name in part.scenarios}
-    return [scenario for scenario in (CELERY if broker == "redis" else SCENARIOS) if scenario.name in names]
+    return [scenario for scenario in (JOBS if broker == "redis" else SCENARIOS) if scenario.name in names]

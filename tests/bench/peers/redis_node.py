@@ -1,4 +1,4 @@
-"""Redis, for Celery only: one node that keeps its tasks in memory and never fsyncs."""
+"""Redis, for Celery and dramatiq only: one node that keeps its tasks in memory and never fsyncs."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from tests.support.redis_server import RedisServer
 
 
 class RedisNode:
-    """The part of `Broker` that Celery's scenarios use."""
+    """The part of `Broker` that their scenarios use."""
 
     title = "Redis, one node without fsync"
     kind: Kind = "single"

@@ -1,4 +1,4 @@
-"""The table of streams in docs/performance.md: a fleet publishes to one, and reads its backlog and tail, with TLS."""
+"""The tables of streams in docs/performance.md: a fleet publishes to one, and reads its backlog and tail, with TLS."""
 
 import asyncio
 
@@ -7,15 +7,15 @@ from tests.bench.peers.fleet import FLOW_S, _run
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 
-TABLE = "Speed"
+TABLE, READERS = "Speed", "Readers"
 ROWS = {
     "queue": Row("200 publishers to a queue", "/s", TABLE),
     "stream": Row("200 publishers to a stream", "/s", TABLE),
-    "backlog": Row("One reader of a backlog, prefetch 1,000", "/s", TABLE),
-    "backlog_us": Row("… CPU of all members per message", "µs", TABLE),
-    "tail_ms": Row("100 readers at the tail, 50 messages/s: publish to receive, p50", "ms", TABLE),
-    "tail_us": Row("… CPU of all members per delivery", "µs", TABLE),
-    "entries": Row("… log entries per published message", "", TABLE),
+    "backlog": Row("One reader of a backlog, prefetch 1,000", "/s", READERS),
+    "backlog_us": Row("… CPU of all members per message", "µs", READERS),
+    "tail_ms": Row("100 readers at the tail, 50 messages/s: publish to receive, p50", "ms", READERS),
+    "tail_us": Row("… CPU of all members per delivery", "µs", READERS),
+    "entries": Row("… log entries per published message", "", READERS),
     "quiet_ms": Row("Confirm of a queue, p50", "ms", TABLE),
     "replay_ms": Row("… while another client reads the backlog", "ms", TABLE),
 }

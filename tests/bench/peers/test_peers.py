@@ -248,7 +248,7 @@ def test_docs_describe_each_run_once_while_a_table_names_it(tmp_path: Path, page
 
 @pytest.mark.usefixtures("pages")
 def test_readme_keeps_its_table_unless_all_of_its_rows_were_measured(tmp_path: Path) -> None:
-    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS if "rpc" not in row.title}
+    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS if "delay" not in row.title}
     page.update_docs(tmp_path, "a test.", ROWS, results)
     assert (tmp_path / "README.md").read_text() == (installing.ROOT / "README.md").read_text()
 
@@ -258,7 +258,7 @@ def test_readme_shows_the_medians_of_celery_with_setup_beside_redis(tmp_path: Pa
     rows = [*ROWS, *filter(None, map(network_disk.move_row, ROWS))]
     values = {OURS: [1.0], OVER_AMQP: [10.0, 20.0, 90.0], SAFE: [10.0], Column("Redis", "single"): [40.0]}
     page.update_docs(tmp_path, "a test.", rows, {(column, row): values[column] for column in values for row in rows})
-    table = [line for line in (tmp_path / "README.md").read_text().splitlines() if ", /s |" in line]
+    table = [line for line in (tmp_path / "README.md").read_text().splitlines() if ", /s |" in line or ", ms |" in line]
     assert (table[0], len(table)) == ("| a steady flow, /s | 20 | 10 | 40 | 2.00 | 0.50 |", 4)
 
 

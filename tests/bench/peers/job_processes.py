@@ -1,11 +1,13 @@
-"""The processes of a benchmarked Celery application. They start by forks, which saves most of a short turn's time."""
+"""The processes of a benchmarked Celery or dramatiq application. They start by forks, which saves much time."""
 
 import contextlib
+import importlib
+import itertools
 import multiprocessing
 import os
 import signal
 from array import array
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 
@@ -13,21 +15,23 @@ from tests.support.processes import STOP_S, cpu_s
 from tests.support.waiting import wait_for
 
 WAIT_S = 120.0
-LOG = "celery.log"
+LOG = "application.log"
 _PRELOADED = """
     celery.app.amqp celery.app.control celery.apps.worker celery.backends.rpc celery.bin.celery celery.events.state
     celery.concurrency.prefork celery.worker.components celery.worker.consumer celery.worker.strategy
     celery.backends.redis kombu.transport.pyamqp kombu.transport.redis sybline.client.broker
+    dramatiq.brokers.rabbitmq dramatiq.brokers.redis
 """
+_queue_numbers = itertools.count()
 _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([__name__, *_PRELOADED.split()])
 
 
 class Application:
-    """Runs functions of `celery_app.py`, and reads the files in which they count."""
+    """Runs functions of a program such as `celery_app`, and reads the files in which they count."""
 
-    def __init__(self, directory: Path, environment: Mapping[str, str]) -> None:
-        self.directory, self._environment = directory, environment
+    def __init__(self, program: str, directory: Path, environment: Mapping[str, str]) -> None:
+        self._program, self.directory, self._environment = program, directory, environment
         for name in (LOG, "tasks-sent", "tasks-done", "tasks-seen"):
             (directory / name).write_bytes(b"")
         self._processes: list[BaseProcess] = []
@@ -37,7 +41,8 @@ class Application:
         return (self.directory / LOG).read_text()
 
     def start(self, role: str, *arguments: object) -> None:
-        process = _forks.Process(target=_run, name=role, args=(self.directory, self._environment, role, *arguments))
+        values = self._program, self.directory, self._environment, role, *arguments
+        process = _forks.Process(target=_run, name=role, args=values)
         process.start()
         self._processes.append(process)
 
@@ -54,7 +59,7 @@ class Application:
             self._check()
             return self.log.count("bench: ready") == len(self._processes)
 
-        await wait_for(are_all_ready, what="Celery's processes run", deadline_s=WAIT_S, poll_s=0.05)
+        await wait_for(are_all_ready, what="the processes run", deadline_s=WAIT_S, poll_s=0.05)
 
     def times(self, name: str = "tasks-done") -> "array[float]":
         """Return when each task was counted, on the monotonic clock."""
@@ -75,13 +80,29 @@ class Application:
                 raise RuntimeError(f"{process.name} ended with code {process.exitcode}")
 
 
-def _run(directory: Path, environment: Mapping[str, str], role: str, *arguments: object) -> None:
+@contextlib.contextmanager
+def running(program: str, directory: Path, environment: Mapping[str, str]) -> Iterator[Application]:
+    """Yield an application, stop it afterwards, and add the end of its log to an error."""
+    application = Application(program, directory, environment)
+    try:
+        yield application
+    except (RuntimeError, AssertionError, ZeroDivisionError) as error:
+        raise RuntimeError(f"{error}; the application printed: {application.log[-1000:]}") from error
+    finally:
+        application.stop()
+
+
+def new_queue() -> str:
+    """Return a name that no earlier run has used."""
+    return f"tasks-{next(_queue_numbers)}"
+
+
+def _run(program: str, directory: Path, environment: Mapping[str, str], role: str, *arguments: object) -> None:
     os.setsid()
     os.environ.update(environment)
     with (directory / LOG).open("ab") as log:
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)
-    from tests.bench.peers import celery_app
-
+    module = importlib.import_module(f"tests.bench.peers.{program}")
     os.chdir(directory)
-    getattr(celery_app, role)(*arguments)
+    getattr(module, role)(*arguments)
