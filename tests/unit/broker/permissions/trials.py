@@ -24,12 +24,13 @@ from sybline.state_machine.replies import Rejected
 from tests.support.api_server import serving_api
 from tests.support.client import Client
 from tests.support.tenants import METHODS, add_vhost, call
-from tests.unit.broker.login.login_site import Site, serving_logins
 
 try:
     from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
+    from tests.unit.broker.login.login_site import Site, serving_logins
 except ModuleNotFoundError:  # In release 0.5.0.
     from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
+    from tests.broker.login.login_site import Site, serving_logins
 
 ATTEMPTS = 25  # For each seed.
 VHOSTS = ("/", "eu")
