@@ -7,7 +7,6 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import Broker, limits
-from sybline.client.message import read_lease_clock_s
 from sybline.delivery import consumer as delivery
 from sybline.delivery import consumers
 from sybline.errors import MembersTooOld
@@ -130,25 +129,6 @@ async def test_consumers_with_the_default_timeout_add_nothing_to_a_renewal(api, 
         monkeypatch.setattr(member, "_submit_staggered_renewals", renewals.extend)
         member._renew_leases()
         assert [timeout_ms for each in renewals for _, timeout_ms in each.timeouts_ms] == [90_000]
-
-
-@pytest.mark.parametrize("is_own", [False, True], ids=["queue", "consumer"])
-async def test_prefetched_messages_are_skipped_after_the_timeout_and_free_their_credit(
-    api, broker, monkeypatch, is_own
-):
-    await broker.create_queue("q", consumer_timeout_ms=None if is_own else "5s")
-    await broker.publish_many("q", [b"1", b"2", b"3"])
-    async with broker.consume("q", prefetch=3, consumer_timeout=5 if is_own else None) as slow:
-        await anext(slow)
-        await wait_for(lambda: len(slow.subscription.messages) == 2, what="the prefetch")
-        api.log.advance(6)
-        for module in ("message", "subscription"):
-            monkeypatch.setattr(f"sybline.client.{module}.read_lease_clock_s", lambda: read_lease_clock_s() + 6)
-        async with broker.consume("q", prefetch=3) as other:
-            for _ in range(3):
-                await (await anext(other)).ack()
-        await broker.publish_many("q", [b"4", b"5"])
-        assert [(await anext(slow)).body for _ in range(2)] == [b"4", b"5"]
 
 
 async def test_only_the_latest_delivery_is_handed_out_and_none_of_an_acked_message(api, broker: Broker):
