@@ -34,7 +34,7 @@ SINGLES_PER_MIB: Final = 3  # Of the limit. Two rounds of entries with one messa
 SENDERS: Final = 20  # A connection gets one new producer into each commit.
 JOB_QUEUES: Final = ("jobs-0", "jobs-1")  # Together they reach JOB_NAMES_MAX.
 BULK_BYTES, BULK_BODY_BYTES = 96 * limits.MIB, 256 * limits.KIB
-WARM_UP_ROUNDS: Final = 2
+WARM_UP_ROUNDS: Final = 6  # The leader still gains about 1 MiB in each of these.
 GROWTH_MIB_MAX: Final = 3
 COMPACTIONS_MIN: Final = 3
 FULL_SHARE: Final = 0.95
@@ -197,7 +197,7 @@ async def measure(cluster: Cluster, limit_mib: int, round_count: int) -> list[st
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=int, default=256, help="of each member's memory, in MiB")
-    parser.add_argument("--rounds", type=int, default=6, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
+    parser.add_argument("--rounds", type=int, default=14, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
     arguments = parser.parse_args()
     with (
         tempfile.TemporaryDirectory() as folder,
