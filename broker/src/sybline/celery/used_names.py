@@ -25,7 +25,7 @@ USED: Final = {
         "celery.backends.base:Backend": "store_result(task_id,result,state,*) "
         "mark_as_revoked(task_id,reason,request,*) mark_as_failure(task_id,exc,*) mark_as_retry(task_id,*) "
         "apply_chord(header_result_args,*) on_chord_part_return(request,state,*) chord_error_from_stack(callback,exc)",
-        "celery.app.control:Control": "broadcast(command,arguments,*)",
+        "celery.app.control:Control": "broadcast(command,arguments,destination,connection,reply,*)",
         "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*)",
         "celery.canvas:Signature": "apply(args,kwargs,*) clone(args,kwargs,*)",
         "kombu:Producer": "publish(body,*)",

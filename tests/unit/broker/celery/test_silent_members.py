@@ -211,29 +211,51 @@ async def test_send_timeout_also_ends_a_revocation() -> None:
 
 @slow
 @short_limits
-@pytest.mark.parametrize("reply", [False, True])
-async def test_command_passes_a_silent_member_and_is_stored_once(reply: bool) -> None:
+async def test_command_passes_a_silent_member_and_is_stored_once() -> None:
     def program(scene: Scene) -> None:
         with Connection(url_of(scene.amqp)) as worker:
             Queue(QUEUE, scene.app.control.mailbox.exchange)(worker).declare()
         for hung_below in (0, math.inf):
             scene.proxies[0].hung_below = hung_below
-            scene.app.control.broadcast("pool_grow", reply=reply, timeout=0.1)
+            scene.app.control.broadcast("pool_grow")
         assert (scene.stored, scene.proxies[1].accepted > 0) == (2, True)
 
     await run_sender(program)
 
 
 @slow
-async def test_command_raises_during_an_alarm_unless_it_starts_a_worker(monkeypatch) -> None:
+async def test_command_raises_during_an_alarm(monkeypatch) -> None:
     monkeypatch.setattr("sybline.celery.application.commands._CONFIRM_S", 1.5)
 
     def program(scene: Scene) -> None:
         scene.amqp.api.log.short = ALARM
         with pytest.raises(OperationalError, match="disk is almost full"):
             scene.app.control.broadcast("shutdown")
-        scene.app.control.broadcast("hello")
         scene.amqp.api.log.short = None
+
+    await run_sender(program)
+
+
+@slow
+@pytest.mark.parametrize(
+    ("call", "replies"),
+    [
+        (lambda control: control.ping(timeout=0.1), []),
+        (lambda control: control.inspect(timeout=0.1).active(), None),
+        (lambda control: control.inspect(timeout=0.1).hello("a starting worker"), None),
+        (lambda control: control.broadcast("pool_grow", None, None, None, True, 0.1), []),
+    ],
+    ids=["ping", "inspect", "mingle", "positional"],
+)
+async def test_call_that_asks_for_replies_gets_none_during_an_alarm(call: Any, replies: Any, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.celery.application.commands._CONFIRM_S", 1.5)
+
+    def program(scene: Scene) -> None:
+        scene.amqp.api.log.short = ALARM
+        try:
+            assert call(scene.app.control) == replies
+        finally:
+            scene.amqp.api.log.short = None
 
     await run_sender(program)
 

@@ -1,4 +1,4 @@
-"""Confirms the commands of remote control over `amqp://`, and sends them past a silent member, like tasks."""
+"""Confirms the commands of remote control that get no reply, and sends them past a silent member, like tasks."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -12,21 +12,23 @@ from sybline.celery.mixins import Extension, extend
 from sybline.client.job_failover import RESPONSE_S, current_send
 
 _CONFIRM_S: Final = RESPONSE_S + 2  # It ends the wait for an alarm, and follows the limits for a silent member.
-_UNCONFIRMED: Final = "hello"  # A worker sends it at its start, which an alarm must not prevent.
+_REPLY_AT: Final = 3  # Of the parameter `reply`, among those after the command.
 _sender: ContextVar[Any] = ContextVar("sender", default=None)  # The application whose command is being sent.
 
 
 def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: str, *values: Any, **options: Any) -> Any:
-    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command."""
-    if command == _UNCONFIRMED:
+    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command.
+
+    A caller that asks for replies sees a loss by their absence. It may be a probe, which an alarm must not delay.
+    """
+    if options.get("reply") or any(values[_REPLY_AT : _REPLY_AT + 1]):
         return broadcast(command, *values, **options)
     extend(control.mailbox, _Mailbox)
-    with ExitStack() as stack:
-        stack.callback(_sender.reset, _sender.set(control.app))
-        if options.get("reply") and len(values) < 3 and not (options.get("connection") or options.get("channel")):
-            options["connection"] = stack.enter_context(control.app.connection_or_acquire())
-            _leave_silent_member(options["connection"])
+    token = _sender.set(control.app)
+    try:
         return broadcast(command, *values, **options)
+    finally:
+        _sender.reset(token)
 
 
 @contextmanager
@@ -35,17 +37,6 @@ def _sending(connection: Any) -> Iterator[None]:
         if current_send.get() is None:  # That of a revocation also covers its record.
             stack.enter_context(new_send(connection.transport_options))
         yield
-
-
-def _leave_silent_member(connection: Any) -> None:
-    """Check a pooled connection before it waits for replies, because kombu would not reconnect it."""
-    if can_pipeline(connection):
-        with _sending(connection):
-            try:
-                if connection.connected:
-                    connection.channel().close()
-            except connection.connection_errors:
-                connection.collect()
 
 
 class _Mailbox(Extension):
