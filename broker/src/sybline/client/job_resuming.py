@@ -35,6 +35,7 @@ _REFUSALS_MAX: Final = 30  # In a row. During an upgrade, a proxy may lead to an
 _HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
 _EXIT_S: Final = 15.0  # An exiting worker waits this long to resend acks. By then its leases have expired.
 _RECENT_S: Final = 60.0  # It does not wait for acks that are older.
+_EXIT_CONNECTS: Final = 3  # Nor after so many connects in a row have failed without a timeout: its members are gone.
 _current: Final[ContextVar["Resumer | None"]] = ContextVar("resumer", default=None)
 log = logging.getLogger(__name__)
 
@@ -108,7 +109,7 @@ class Resumer:
         self._verdicts: deque[tuple[LeaseChannel, int, Verdict, str]] = deque()  # For the thread to send.
         self._too_late: set[str] = set()  # The messages that were logged as such.
         self._needed_until_s = 0.0  # The thread keeps the exclusive queues until the framework has reconnected.
-        self._refusals = 0
+        self._refusals = self._failed_connects = 0
         self._is_closing = self._has_exited = False
         if self.silence_s > _SILENCE_S_SAFE:
             log.warning("silence_timeout is over %g s, so a job can start again if its member hangs", _SILENCE_S_SAFE)
@@ -169,23 +170,30 @@ class Resumer:
         if thread is not None:
             is_needed = monotonic() - self.leases.settled_at_s < _RECENT_S
             thread.join(_EXIT_S if is_needed else _POLL_S)
-            if is_needed and thread.is_alive():
+            if is_needed and (thread.is_alive() or self._has_exited):
                 log.warning("No member has confirmed the last acks of this worker, so those jobs may run again")
-        self._has_exited = True
+        with self._lock:
+            self._has_exited = True
 
     # --- the thread ---
     def _run(self) -> None:
         for connect_s in cycle(_CONNECTS_S):
+            send = Send(2 * connect_s)  # One member gets half of a send's time.
+            self._failed_connects += 1
             try:
-                with self.connecting(), Send(2 * connect_s):  # One member gets half of a send's time.
+                with self.connecting(), send:
                     connection = self._connect()
+                self._failed_connects = 0
                 self._serve(connection)
             except (OSError, SendTimeoutError) as error:
                 self._refusals = 0
                 log.debug("No member could resume the jobs of this worker yet: %r", error)
             except Exception as error:  # noqa: BLE001 - not even an application's hook may end resuming for good
                 self._on_refusal(error)
+            if send.connect_timeouts:  # A login waits for an election.
+                self._failed_connects = 0
             with self._lock:
+                self._has_exited |= self._is_closing and self._failed_connects >= _EXIT_CONNECTS
                 if self._has_exited or not self._lost:
                     self._thread = None
                     break

@@ -1,10 +1,13 @@
 """Which deliveries a worker starts after a lost connection, and which verdicts it sends again."""
 
 import socket
+import time
 from collections.abc import Callable, Iterator
+from unittest.mock import Mock
 
 import pytest
 
+from sybline.client import job_failover, job_resuming
 from sybline.client.job_leases import LeaseChannel, WorkerLeases
 from sybline.client.job_resuming import Resumer, read_resume_options
 
@@ -103,3 +106,21 @@ def test_invalid_option_is_named_with_its_range(silence, grace, text) -> None:
 def test_worker_warns_of_a_silence_that_can_outlast_its_leases(caplog, silence, warnings) -> None:
     Resumer(read_resume_options(silence, None), pytest.fail)
     assert caplog.text.count("a job can start again") == warnings
+
+
+@pytest.mark.parametrize(("error", "waits"), [(ConnectionRefusedError, False), (TimeoutError, True)])
+def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(new_channel, monkeypatch, caplog, error, waits):
+    monkeypatch.setattr(job_resuming, "_PAUSE_S", 0.01)
+    monkeypatch.setattr(job_resuming, "_EXIT_S", exit_s := 0.3 if waits else 10)
+    monkeypatch.setattr(job_failover, "_left_at_s", {})
+
+    def connect():
+        return job_failover.connect_to_any(job_failover.current_send.get(), ["a"], Mock(side_effect=error), (OSError,))
+
+    resumer, channel = Resumer(read_resume_options(None, None), connect), new_channel()
+    resumer.leases.settle(resumer.leases.receive(channel, "m:1", lambda *_: None), "ack")
+    resumer.lose(channel)
+    thread, began_s = resumer._thread, time.monotonic()
+    resumer.close()
+    assert (time.monotonic() - began_s >= exit_s, "those jobs may run again" in caplog.text) == (waits, True)
+    thread.join()
