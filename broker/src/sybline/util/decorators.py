@@ -16,7 +16,7 @@ from typing import Any, Final
 # function that is the wrapper or defines it. Other code of the same package may add arguments. `partial` is the
 # class, as a wrapper calls it with its own arguments. An instance that is itself the wrapper is examined first.
 _KNOWN_WRAPPERS: Final = re.compile(
-    r"""asgiref:(AsyncToSync|SyncToAsync) | asyncio:to_thread | concurrent:\w*Executor\.submit
+    r"""asgiref:(AsyncToSync|SyncToAsync) | asyncio:to_thread | concurrent:\w*Executor\.submit | celery:pydantic_wrapper
     | contextlib:(Async)?ContextDecorator | functools:(_lru_cache_wrapper|partial|singledispatch)
     | backoff:retry_(exception|predicate) | retry:retry | tenacity:(Base|Async)?Retrying
     | stamina:(retry|Bound(Async)?RetryingCaller) | pybreaker:CircuitBreaker

@@ -127,3 +127,15 @@ def test_only_the_named_argument_is_compared_unless_it_may_be_shifted(name, capl
     for reason in "ab":
         sync.delay("acme", reason)
     assert len({each["x-deduplication-header"] for each in take_all(app)}) == (3 if name in OTHERS else 1)
+
+
+def test_celerys_own_validation_changes_no_key():
+    pytest.importorskip("pydantic")
+    app = new_app(task_default_queue=uuid())
+
+    @app.task(shared=False, unique=["account"], pydantic=True)
+    def sync(account: str, reason: str): ...
+
+    for reason in "ab":
+        sync.delay("acme", reason)
+    assert len({each["x-deduplication-header"] for each in take_all(app)}) == 1
