@@ -2,6 +2,7 @@
 
 import logging
 import sys
+from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -27,9 +28,11 @@ def _find_received(context: Any) -> Any:
 def renew_django_connections() -> None:
     """Close those that the database has dropped. Celery does that only around tasks, so never in prefork's parent."""
     if (db := sys.modules.get("django.db")) is not None and sys.modules["django.conf"].settings.configured:
-        for each in db.connections.all():
-            if each.connection is not None and not each.in_atomic_block and not each.is_usable():
-                each.close()
+        for alias in db.connections:
+            with suppress(Exception):  # An engine may lack its driver or this check, and the backend may not need it.
+                each = db.connections[alias]
+                if each.connection is not None and not each.in_atomic_block and not each.is_usable():
+                    each.close()
 
 
 class ResultGuard(ChordCounting):
@@ -49,7 +52,8 @@ class ResultGuard(ChordCounting):
             renew_django_connections()
             outcome = store(task_id, *values, **options)
         except Exception as error:  # Each backend has errors of its own.
-            if not request.is_unstored or isinstance(error, EncodeError):  # Celery stores these as the task's error.
+            # Celery stores these as the task's error. That second try comes after the task has left its context.
+            if not request.is_unstored or isinstance(error, EncodeError) or options["request"] is request.task.request:
                 raise
             log.exception("The result of the task %s could not be stored, so a worker tries that again later", task_id)
             return None
