@@ -125,6 +125,19 @@ async def test_receiver_of_after_task_publish_hears_only_of_stored_tasks(site, m
         after_task_publish.disconnect(on_published)
 
 
+async def test_burst_that_fills_its_queue_counts_the_stored_runs(site, monkeypatch):
+    monkeypatch.setattr("sybline.celery.beat.scheduler._BATCH_ENTRIES_MIN", 3)
+    for name in "abcd":
+        site.add(name)
+    await site.runs_at(10, scheduler := site.start(None, kind=site.stock))
+    for now_s, room in ((60, 2), (100, 4)):
+        limit = ConfigureQueueRequest(name="celery", options={"max_messages": room})
+        await ask(site.api.address, "Queues.ConfigureQueue", limit)
+        assert await site.runs_at(now_s, scheduler, ticks=6) == room
+        assert site.models.PeriodicTask.objects.filter(total_run_count=1).count() == room
+    assert not any(each.skipped for each in site.api.log.machine.vhost(0).schedules()["celery"].values())
+
+
 def loop_with(send):
     def tick(self):
         for entry in list(self.schedule.values()):

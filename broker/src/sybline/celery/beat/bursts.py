@@ -21,15 +21,7 @@ def send_burst(scheduler: Any, due: Sequence[EntryRunner]) -> bool:
     """Return whether there was no error. An entry that needs more than its usual steps stays due."""
     try:
         runs = [run for runner in due if (run := runner.plan_run()) is not None]
-        runs = _claim(scheduler, runs)
-        with open_batch(scheduler.app, is_group=True, producer=scheduler.producer) as batch, batch.sending():
-            batch.required_header = SCHEDULE_HEADER  # No claim would bring back a task of a signal's receiver.
-            for run in runs:
-                run.runner.send_planned(run)
-        for first in range(0, len(runs), _SAVED_TOGETHER):
-            sent = runs[first : first + _SAVED_TOGETHER]
-            scheduler.save_runs([each.runner.record.entry for each in sent if each.is_enqueued])
-            _publish(scheduler, sent, [each.runner.finish_planned(each) for each in sent])
+        _send(scheduler, _claim(scheduler, runs))
     except Exception as error:  # noqa: BLE001 - whatever has ended the burst, each entry gets its own try
         scheduler.recover_or_exit()
         log.warning("beat: Sending the remaining entries one by one: %r", error)
@@ -37,6 +29,28 @@ def send_burst(scheduler: Any, due: Sequence[EntryRunner]) -> bool:
             del scheduler.entry_runners[runner.key]
         return False
     return True
+
+
+def _send(scheduler: Any, runs: list[PlannedRun]) -> None:
+    try:
+        with open_batch(scheduler.app, is_group=True, producer=scheduler.producer) as batch, batch.sending():
+            batch.required_header = SCHEDULE_HEADER  # No claim would bring back a task of a signal's receiver.
+            for run in runs:
+                run.runner.send_planned(run)
+    except Exception as error:  # A second try of a stored task is a duplicate, and nobody would count that run.
+        if (report := getattr(error, "batch_report", None)) is not None:
+            failed = {each.id for each in (*report.rejected, *report.unconfirmed)}
+            _finish(scheduler, [x for x in runs if x.results and failed.isdisjoint(each.id for each in x.results)])
+        raise
+    _finish(scheduler, runs)
+
+
+def _finish(scheduler: Any, runs: list[PlannedRun]) -> None:
+    """Save the runs whose tasks have their confirms, and end their claims."""
+    for first in range(0, len(runs), _SAVED_TOGETHER):
+        sent = runs[first : first + _SAVED_TOGETHER]
+        scheduler.save_runs([each.runner.record.entry for each in sent if each.is_enqueued])
+        _publish(scheduler, sent, [each.runner.finish_planned(each) for each in sent])
 
 
 def _claim(scheduler: Any, runs: list[PlannedRun]) -> list[PlannedRun]:
