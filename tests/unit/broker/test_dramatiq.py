@@ -3,6 +3,7 @@
 import asyncio
 import os
 import subprocess
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import partial
@@ -200,6 +201,29 @@ async def test_old_and_unknown_messages_leave_their_token_to_a_live_one(monkeypa
             await asyncio.to_thread(broker.enqueue, message)
         await work_until(broker, lambda: ran and not queue(amqp).leased)
         assert (ran, queue(amqp).ready) == (["first"], 1)
+
+
+async def test_second_worker_of_a_process_has_its_own_prefetch() -> None:
+    released, started = threading.Event(), list[int]()
+
+    def hold(number: int) -> None:
+        started.append(number)
+        released.wait()
+
+    async with serving() as (_, broker):
+        actor = dramatiq.actor(hold, broker=broker)
+        for number in range(4):
+            await asyncio.to_thread(actor.send, number)
+        workers = [dramatiq.Worker(broker, worker_threads=1, worker_timeout=50) for _ in range(2)]
+        try:
+            workers[0].start()
+            await wait_for(lambda: started and workers[0].work_queue.qsize(), what="the first worker is full")
+            workers[1].start()
+            await wait_for(lambda: len(started) == 2, what="the second worker runs a job")
+        finally:
+            released.set()
+            for each in workers:
+                await asyncio.to_thread(each.stop)
 
 
 async def test_hooks_and_join_know_delays_and_duplicates() -> None:

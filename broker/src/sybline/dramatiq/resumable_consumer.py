@@ -30,7 +30,9 @@ class ResumableConsumer(ActorConsumer):
             self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=resumer.arguments)
 
     def _list_leases(self) -> list[Lease]:
-        return [each for each in self._leases.list_open() if (job := each.job) and job.queue == self.queue_name]
+        """Return those of this queue's lost connections. Another worker of the process keeps its own."""
+        jobs = ((each, each.job) for each in self._leases.list_open())
+        return [each for each, job in jobs if job and job.queue == self.queue_name and job.channel.is_lost]
 
     @contextmanager
     def _watching(self) -> Iterator[None]:
@@ -75,7 +77,7 @@ class ResumableConsumer(ActorConsumer):
             return message
         if (lease := self._leases.receive(self._leased, receipt, partial(self._send_or_lose, message))) is None:
             return None
-        message.sybline_lease, lease.job = lease, _Job(self.queue_name)
+        message.sybline_lease, lease.job = lease, _Job(self.queue_name, self._leased)
         message.sybline_settle = partial(self._leases.settle, lease)
         return message
 
@@ -109,6 +111,6 @@ class ResumableConsumer(ActorConsumer):
 class _Job:
     """What the worker does with a leased message."""
 
-    def __init__(self, queue: str) -> None:
-        self.queue = queue
+    def __init__(self, queue: str, channel: LeaseChannel) -> None:
+        self.queue, self.channel = queue, channel  # It has arrived on that.
         self.is_queued = False  # It waits for a worker thread, or runs on one.
