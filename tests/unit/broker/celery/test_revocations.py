@@ -54,7 +54,7 @@ def test_stamp_from_the_command_line_covers_only_its_value() -> None:
 
 @pytest.mark.parametrize(
     ("expires_s", "later_s", "is_covered"),
-    [(60, 0, True), (60, 60, True), (60, 61, False), (0, 0, True), (0, 1, False)],
+    [(60, 0, True), (60, 60, True), (60, 61, False), (0, 0, True), (0, 1, False), (86_400, 10_801, False)],
 )
 def test_celerys_setting_says_which_later_tasks_are_covered(
     expires_s, later_s, is_covered, monkeypatch, caplog

@@ -13,6 +13,7 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps
 
 KEYS_MAX: Final = 250_000  # In a worker's memory. A full stream has fewer of Celery's ids.
+REUSE_AFTER_S: Final = 10_800  # A task that is sent later runs, however long Celery itself remembers a revocation.
 _KEYS_PER_RECORD: Final = 1_000
 
 

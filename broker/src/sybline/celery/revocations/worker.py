@@ -13,7 +13,7 @@ from kombu.common import ignore_errors
 from kombu.utils.json import dumps
 
 from sybline.celery.mixins import Extension, extend
-from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
+from sybline.celery.revocations.records import REUSE_AFTER_S, RevokedKeys, decode_record, keys_of_command
 from sybline.celery.revocations.sending import signs_messages, store_revocation
 from sybline.celery.revocations.stream import RevocationStream, open_stream
 
@@ -24,7 +24,7 @@ _ATTEMPTS: Final = 10
 _RANDOM_ID: Final = re.compile(r"\w{8}-\w{4}-4\w{3}-\w{4}-\w{12}")  # Celery's own, which are never reused.
 _LATER_TEXT: Final = (
     "Discarding the task %s[%s], which was sent %d s after its id or stamp was revoked. A revocation covers later "
-    "tasks for %d s; CELERY_WORKER_REVOKE_EXPIRES sets that time."
+    "tasks for %d s; CELERY_WORKER_REVOKE_EXPIRES can shorten that time."
 )
 log = logging.getLogger(__name__)
 
@@ -82,13 +82,14 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             return False
         sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
         revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._unstored, self._stored))
+        reach_s = min(state.REVOKE_EXPIRES, REUSE_AFTER_S)
         if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
             if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and dumps(request.id) in self._stored:
                 return True
-            return bool(self._consumer.app.now().timestamp() <= revoked_s + state.REVOKE_EXPIRES)
-        if revoked_s < sent_s <= revoked_s + state.REVOKE_EXPIRES:
-            log.warning(_LATER_TEXT, request.name, request.id, sent_s - revoked_s, state.REVOKE_EXPIRES)
-        return bool(sent_s <= revoked_s + state.REVOKE_EXPIRES)
+            return bool(self._consumer.app.now().timestamp() <= revoked_s + reach_s)
+        if revoked_s < sent_s <= revoked_s + reach_s:
+            log.warning(_LATER_TEXT, request.name, request.id, sent_s - revoked_s, reach_s)
+        return bool(sent_s <= revoked_s + reach_s)
 
     def _follow(self, stream: RevocationStream, *, catch_up: bool) -> None:
         try:
