@@ -10,7 +10,7 @@ from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from sybline.tls.files import Pem, TlsFiles
@@ -87,9 +87,12 @@ class Authority:
         purposes: Sequence[x509.ObjectIdentifier] = BOTH,
         curve: ec.EllipticCurve | None = None,
         key_usage: x509.KeyUsage | None = None,
+        rsa_bits: int = 0,
     ) -> Pair:
         """Return a certificate of a member; `identity` "": of a client. Times count from now."""
-        key = ec.generate_private_key(curve or ec.SECP256R1())
+        key = (
+            rsa.generate_private_key(65537, rsa_bits) if rsa_bits else ec.generate_private_key(curve or ec.SECP256R1())
+        )
         names: list[x509.GeneralName] = [_host_name(host) for host in hosts]
         if identity:
             names.append(x509.UniformResourceIdentifier(identity))
@@ -110,7 +113,7 @@ class Authority:
 
     # From Python 3.13 on, clients want key identifiers in all certificates, and the key usage in those of CAs.
     def _builder(
-        self, name: x509.Name, key: ec.EllipticCurvePublicKey, starts_s: float, ends_s: float
+        self, name: x509.Name, key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey, starts_s: float, ends_s: float
     ) -> x509.CertificateBuilder:
         now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
         return (

@@ -128,7 +128,10 @@ class JwtAndCertificateLogins:
             if self._api_context.certificates is None:
                 raise LoginRejectedError("client certificate login is disabled: set tls.client_login")
             if not pem:
-                raise LoginRejectedError("no client certificate was received")
+                raise LoginRejectedError(
+                    "no client certificate was received; "
+                    "the grpcio engine requests one only with tls.client_auth: required"
+                )
             login = self._api_context.certificates.read(pem)
             if login.expires_at_ms <= self._api_context.clock.wall_ms():  # A connection may be older than that.
                 raise LoginRejectedError(f"the certificate of {login.identity.subject!a} has expired")

@@ -30,7 +30,7 @@ class VhostCallLimiter:
             CallError: the virtual host has too many calls or connections. An excess new connection is closed.
         """
         vhost = call.caller.vhost
-        slot: PortSlot | None = getattr(call.context, "port_slot", None)
+        slot: PortSlot | None = getattr(call.context, "port_slot", None)  # The engine grpcio has none.
         if vhost == DEFAULT_VHOST and slot is not None and slot.vhost != vhost:
             vhost = self._find_vhost_to_charge(call.caller)
         max_share = self._machine().vhost(vhost).max_share

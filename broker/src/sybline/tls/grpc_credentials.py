@@ -22,7 +22,14 @@ class GrpcCredentials:
         self._current = current
         self._requires_certificate = require_client_certificate
         self._unless_required = ssl.CERT_OPTIONAL if is_login else ssl.CERT_NONE
+        self._ciphers = _HTTP2_CIPHERS
         self._built: tuple[Pem, ssl.SSLContext] | None = None
+
+    def for_grpcio(self) -> "GrpcCredentials":
+        """Return credentials that, like grpcio's own, request no optional certificate and accept RSA of 1,024 bits."""
+        own = GrpcCredentials(self._current, require_client_certificate=self._requires_certificate)
+        own._ciphers += ":@SECLEVEL=1"  # Level 0 would also accept signatures with MD5.
+        return own
 
     def context(self) -> ssl.SSLContext:
         """Return the context for the next connection.
@@ -35,6 +42,6 @@ class GrpcCredentials:
             verify = ssl.CERT_REQUIRED if self._requires_certificate else self._unless_required
             context = build_listening_context(pem, TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, verify))
             context.set_alpn_protocols([ALPN_HTTP2])
-            context.set_ciphers(_HTTP2_CIPHERS)
+            context.set_ciphers(self._ciphers)
             self._built = pem, context
         return self._built[1]

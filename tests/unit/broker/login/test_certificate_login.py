@@ -72,6 +72,10 @@ async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
     with Cluster(tmp_path / "cluster", members=1, settings=settings, trust=trust, amqp=True) as cluster:
         await cluster.start_and_wait()
         files = write_material(tmp_path / "admin", admin, authority)
+        if (engine, client_auth) == ("grpcio", "optional"):  # It requests no certificate, so a foreign one is harmless.
+            assert (await asyncio.to_thread(by_amqp, admin), await by_grpc(files)) == (True, False)
+            assert await by_grpc(write_material(tmp_path / "c", Authority().issue(), authority), ADMIN_PASSWORD)
+            return
         assert await logs_in(admin) == {name_from != "none"}
         assert [await by_grpc(files, each) for each in (ADMIN_PASSWORD, "wrong")] == [True, False]
         if name_from == "none":

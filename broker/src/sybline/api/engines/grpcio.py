@@ -5,6 +5,7 @@ Every gRPC option that matters is set explicitly, because a new version may chan
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote
@@ -19,6 +20,7 @@ from sybline.api.engines.private_address import PrivateAddress
 from sybline.api.engines.relay import Relay
 from sybline.api.statuses import abort_call
 from sybline.service.errors import call_error
+from sybline.util.memory_room import MemoryRoom
 
 _NOT_RELAYED: Final = call_error("UNAVAILABLE", "the connection is closed", reason="NOT_APPLIED")
 # Calls that have arrived but not started. gRPC fails the excess with CANCELLED, as if the client had gone.
@@ -62,13 +64,16 @@ def _to_ms(seconds: float) -> int:
 
 
 class _RelayedContext:
-    """The context of a call, in which the client's connection takes the place of the relay's socket."""
+    """The context of a call, in which the client's connection takes the place of the relay's socket.
+
+    It has no `port_slot`, because this engine's connections count toward no virtual host's share.
+    """
 
     def __init__(self, context: Any, relay: Relay) -> None:
         self.invocation_metadata, self.time_remaining = context.invocation_metadata, context.time_remaining
         self.read, self.write, self.abort = context.read, context.write, context.abort
         self.send_initial_metadata, self.add_done_callback = context.send_initial_metadata, context.add_done_callback
-        self.port_slot, self.postponing_goaway = relay.port_slot, relay.postponing_goaway
+        self.postponing_goaway = relay.postponing_goaway
         self._wire = relay.wire
 
     def peer(self) -> str:
@@ -117,7 +122,9 @@ class GrpcioEngine(PortEngine):
     _relays: dict[str, Relay]
 
     async def start(self, listener: Listener) -> int:
-        self._shared = Port(listener)
+        # Programs rely on the clients that grpcio's own port accepted, whatever memory was left.
+        credentials = listener.credentials and listener.credentials.for_grpcio()
+        self._shared = Port(replace(listener, credentials=credentials, room=MemoryRoom()))
         port = self._listen()
         self._address, self._relays = PrivateAddress(), {}
         self._server = grpc.aio.server(

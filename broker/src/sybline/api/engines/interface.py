@@ -29,7 +29,7 @@ class Listener:
     request_bytes_max: int  # A larger request fails with RESOURCE_EXHAUSTED.
     unread_bytes: int  # A client may send at most this much on a call before the handler reads it.
     connections_max: int
-    room: MemoryRoom  # It admits connections.
+    room: MemoryRoom  # It admits the connections of nghttp2.
     connection_age_s: float
     connection_grace_s: float  # An aged connection is closed after this time, even if it has calls.
 

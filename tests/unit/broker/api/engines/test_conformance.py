@@ -17,10 +17,11 @@ from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.v1 import mq_pb2
 from tests.support import raw_http2 as h2
 from tests.support.api_server import Api, serving_api
-from tests.support.certificates import Authority, client_context, server_credentials
+from tests.support.certificates import Authority, client_context, server_credentials, write_material
 from tests.support.client import Client
 from tests.support.raw_http2 import raw_client
 from tests.support.streams import frame
+from tests.support.tenants import add_tenant, add_vhost, call
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -272,6 +273,24 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
 
 
 # --- TLS ---
+async def test_only_nghttp2_admits_connections_by_memory(api: Api, engine: str) -> None:
+    api.memory = 250 * limits.MIB, 256 * limits.MIB
+    async with raw_client(api.server.port, greets=False) as raw:
+        raw.send(h2.PREFACE, h2.settings(), h2.call(1, IS_LEADER))
+        await raw.until(lambda: raw.is_closed or "grpc-status" in raw.fields[1])
+        assert raw.is_closed == (engine == "nghttp2")
+
+
+async def test_only_nghttp2_counts_connections_toward_a_share(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", 20)
+    async with serving_api(engine=engine) as api:
+        await add_tenant(api, "shop", add_vhost(api, "shop", max_share=5))
+        async with api.client("shop") as client, raw_client(api.server.port) as raw:
+            await call(client, "shop", "ListQueues")
+            raw.send(h2.call(1, "/sybline.v1.Queues/ListQueues", b"", [*client.metadata, ("syb-vhost", "shop")]))
+            assert await raw.status(1) == (RESOURCE_EXHAUSTED if engine == "nghttp2" else OK)
+
+
 async def is_served(port: int, context: ssl.SSLContext, protocols: tuple[str, ...] = ("http/1.1", "h2")) -> bool:
     context.set_alpn_protocols(protocols)
     try:
@@ -295,6 +314,15 @@ async def test_mutual_tls_needs_a_trusted_certificate_and_h2(
         assert not await is_served(port, client_context(tmp_path, ca, pair=Authority().issue(), version=version))
         assert not await is_served(port, client_context(tmp_path, ca, pair=own, version=version), ("http/1.1",))
         assert not await is_served(port, client_context(tmp_path, ca, pair=own, version=version), ())
+
+
+async def test_only_grpcio_accepts_a_client_key_of_1024_bits(engine: str, tmp_path: Path) -> None:
+    ca = Authority()
+    files, context = write_material(tmp_path, ca.issue(rsa_bits=1024), ca), client_context(tmp_path, ca)
+    context.set_ciphers("ALL:@SECLEVEL=1")
+    context.load_cert_chain(files.certificate, files.key)
+    async with serving_api(engine=engine, credentials=server_credentials(ca.issue(), ca, is_mutual=True)) as api:
+        assert await is_served(api.server.port, context) == (engine == "grpcio")
 
 
 async def test_certificate_reload_applies_to_new_connections_and_keeps_open_ones(engine: str, tmp_path: Path) -> None:
