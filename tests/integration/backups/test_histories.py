@@ -19,14 +19,14 @@ from sybline.celery.revocations.stream import open_stream
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
 from sybline.storage.files import RealFiles
-from sybline.v1 import messaging_pb2, messaging_pb2_grpc, queues_pb2, queues_pb2_grpc, streams_pb2
-from tests.support import releases
+from sybline.v1 import messaging_pb2, messaging_pb2_grpc, queues_pb2, queues_pb2_grpc
+from tests.support import releases, tenants
 from tests.support.backups import Store, succeeded
 from tests.support.celery_apps import connected_app
 from tests.support.channels import open_channel
 from tests.support.client import logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, STEADY, Cluster
-from tests.support.waiting import HANG_S, wait_for
+from tests.support.waiting import HANG_S, wait_for, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -162,7 +162,7 @@ async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str
             return await getattr(stub(channel), method)(request, metadata=client.metadata, timeout=HANG_S)
 
     async def take_cursors() -> list[tuple[str, Any]]:
-        fetch = messaging_pb2.FetchMessagesRequest(queue="ledger", stream=streams_pb2.StreamOptions(start="first"))
+        fetch = messaging_pb2.FetchMessagesRequest(queue="ledger", max_messages=32, stream={"start": "first"})
         find, runs = queues_pb2.FindMessagesRequest(name="jobs"), queues_pb2.FindJobRunsRequest(name="jobs")
         fetch.cursor = (await call("FetchMessages", fetch)).cursor
         find.cursor = (await call("FindMessages", find)).progress.first_cursor
@@ -179,13 +179,38 @@ async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str
         lost = await take_cursors()
         await disaster.strike()
         await publish(broker, "all", "new", 30)  # The log is longer than the lost one.
-        valid = {"restart": shared + lost, "rollback": shared}.get(event, [])
+        valid = shared + lost if event == "restart" else shared
         for method, request in valid + await take_cursors():
             await call(method, request)
         for method, request in (each for each in shared + lost if each not in valid):
             with pytest.raises(grpc.aio.AioRpcError, match="cursor is from before a restore") as raised:
                 await call(method, request)
             assert raised.value.code() is grpc.StatusCode.FAILED_PRECONDITION
+
+
+@pytest.mark.parametrize("event", ["restore", "recovery"])
+async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history(tmp_path: Path, event: str) -> None:
+    async def fetch(**fields: Any) -> Any:
+        async with await logged_in(disaster.member.address) as client:
+            return await tenants.call(client, "", "FetchMessages", queue="ledger", **fields)
+
+    pythons = [sys.executable, releases.installed(releases.TENTH).python]
+    async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", key="all", queue_type="stream")
+        await publish(broker, "all", "saved", 3)
+        await disaster.save()
+        with ExitStack() as stack:
+            readers = [stack.enter_context(disaster.consumer(each, "ledger")) for each in pythons]
+            lagging = await fetch(stream={"start": "first"}, max_messages=2)
+            await wait_for_line(readers[0][1], "saved-2")
+            await wait_for_line(readers[1][1], "saved-2")
+            await disaster.strike()
+            await publish(broker, "all", "new", 2)
+            for _, output in readers:
+                assert "HISTORY_CHANGED" not in await wait_for_line(output, "new-1", "HISTORY_CHANGED")
+        assert (await fetch(cursor=lagging.cursor)).messages[0].body == b"saved-2"
+        # Only a reader with an incarnation shows by an offset beyond the end that its history is lost.
+        assert not (await fetch(stream={"start": "1000", "reconnect": True})).messages
 
 
 @pytest.mark.parametrize("event", ["restore", "recovery"])
@@ -212,6 +237,29 @@ async def test_pending_ack_of_the_original_api_misses_the_message_that_reuses_it
                 await client.ack("jobs", reused)
             assert raised.value.code() is grpc.StatusCode.NOT_FOUND
             await client.batch_ack("jobs", list(new))
+
+
+async def test_id_stays_when_the_state_version_of_a_restored_cluster_rises(tmp_path: Path) -> None:
+    async def has_marks() -> bool:
+        found = await tenants.call(client, "", "FetchMessages", queue="ledger", stream={"start": "first"})
+        return bool(found.cursor.count("-") == 3)
+
+    held = "SYBLINE_MEMBER__MAX_STATE_VERSION"
+    with Cluster(tmp_path, members=1, settings={held: "10"}) as cluster:
+        await cluster.start_and_wait()
+        await (disaster := Disaster(cluster, "restore")).save()
+        await disaster.strike()
+        async with await logged_in(cluster[1].address) as client, sybline.connect(disaster.url) as broker:
+            await broker.create_queue("ledger", queue_type="stream")
+            await client.create_queue("jobs")
+            await client.publish("jobs", b"job")
+            fetched = await client.fetch("jobs")
+            await client.nack("jobs", fetched[0][0])
+        del cluster[1].environment[held]
+        await Disaster(cluster, "restart").strike()
+        async with await logged_in(cluster[1].address) as client:
+            await wait_until(has_marks, what="state version 11")
+            assert await client.fetch("jobs") == fetched
 
 
 @pytest.mark.parametrize(("scheme", "event"), [("amqp", "restore"), ("sybline", "rollback")])

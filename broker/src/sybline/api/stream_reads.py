@@ -22,6 +22,7 @@ from sybline.state_machine.declared.stream_starts import ReadOptions, Start, par
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
 
@@ -49,10 +50,14 @@ def read_options(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> ReadO
         raise invalid("stream", "{}", TrustedText(error)) from error
 
 
-def check_history(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> bool:
+def check_history(queue: QueueKey, given: streams_pb2.StreamOptions, marks: HistoryMarks) -> bool:
     """Return whether a reader's offsets are of this history. If not, raise CallError unless it has a stored one."""
     _, is_foreign = marks.decode_incarnation(given.incarnation)
-    if not (is_foreign or marks.is_lost(given.history)):
+    if not (marks.is_lost(given.history) if given.history else is_foreign):
+        return True
+    start = read_start(given.start or "next", "start")
+    has_offset = start.kind == "offset" and not given.reader
+    if has_offset and marks.is_inherited_offset(queue, start.value, given.history, given.incarnation):
         return True
     if not (given.reader and given.reconnect):
         raise offset_of_lost_history()
@@ -121,14 +126,16 @@ class StreamFetch:
 
     async def _resolve_start_cursor(self) -> _Cursor:
         call, request, name, marks = self._call, self._request, self._options.name, self._services.marks
+        key = call.caller.queue_key(request.queue)
         if not request.cursor:
-            check_history(request.stream, marks)
+            check_history(key, request.stream, marks)
             start, token = await self._streams.start(call.caller, request.queue, self._options)
             return _Cursor(start.number, start.offset, token, marks.issue())
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
             raise invalid("cursor", "cursor must come from the previous response to the same reader")
         cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""), bytes.fromhex(found[4] or ""))
-        marks.check_cursor(cursor.mark)
+        if not marks.is_inherited_offset(key, cursor.offset, cursor.mark):
+            marks.check_cursor(cursor.mark)
         if cursor.offset > (stream := self._find_stream(cursor)).next_offset:
             raise invalid("cursor", "cursor is beyond the end of the stream; start again without it")
         if (known := stream.reader(name)) is not None and known.offset < cursor.offset:

@@ -83,7 +83,9 @@ class Restoration:
             voters_awaited=self.voters,
         )
         if manifest is not None:
-            origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids=True)
+            # Under a held state version, the ids of the messages would change when it rises.
+            has_own_ids = max(manifest.state_version, self._initial_version) >= versions.HISTORY_MARKS
+            origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids)
             alone = msgspec.structs.replace(alone, origin=origin)
         result = {
             "backup": manifest.summary() if manifest else None,
@@ -113,6 +115,10 @@ class Restoration:
             raise BackupError(str(error)) from error
         return result
 
+    @property
+    def _initial_version(self) -> int:
+        return min(versions.KNOWN, self.loaded.settings.member.max_state_version or versions.KNOWN)
+
     def _report_expiring_messages(self, journal: Journal) -> dict[str, Any]:
         machine, now_ms = load_state(journal), SystemClock().wall_ms()
         found = [each for number in machine.queue_names() for each in machine.count_expiring(number, now_ms)]
@@ -140,8 +146,7 @@ class Restoration:
         by replaying the whole log.
         """
         check_version(manifest)
-        settings = self.loaded.settings
-        version = min(versions.KNOWN, settings.member.max_state_version or versions.KNOWN)
+        settings, version = self.loaded.settings, self._initial_version
         if self.suspends_expiry and max(version, manifest.state_version) < SuspendExpiry.since:
             raise BackupError(
                 f"--suspend-expiry needs state version {SuspendExpiry.since}; remove member.max_state_version"

@@ -101,9 +101,8 @@ class ClusterOrigin(Struct, frozen=True, omit_defaults=True):
 
     cluster_uid: int
     index: int
-    has_own_ids: bool = (
-        False  # The ids of later messages differ from that cluster's (T-17). Set from release 0.11.0 on.
-    )
+    has_own_ids: bool = False  # The ids of later messages differ from that cluster's (T-17). Set from 0.11.0 on.
+    is_merged: bool = False  # A recovery has merged damaged logs, so entries up to `index` may be missing.
 
 
 class Configuration(Struct, frozen=True, omit_defaults=True):

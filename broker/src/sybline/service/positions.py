@@ -7,9 +7,11 @@ import struct
 from typing import Final
 
 from sybline import limits
+from sybline.membership.configuration import ClusterOrigin
 from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, call_error
 from sybline.state_machine import versions
+from sybline.state_machine.vhosts.names import QueueKey
 
 _MARK: Final = struct.Struct(">3Q")  # The cluster's UID, a log index, and the id of its term.
 _NUMBER_BITS: Final = 40  # Of a stream's number in an incarnation. The cluster's tag has the others.
@@ -34,11 +36,40 @@ class HistoryMarks:
         if len(mark) != _MARK.size:
             return bool(mark)
         (uid, index, term_id), machine = _MARK.unpack(mark), self._machine()
-        if uid != self._log.configuration.cluster_uid or index > machine.applied_index:
+        origin = self._find_intact_origin()
+        is_inherited = origin is not None and uid == origin.cluster_uid and index <= origin.index
+        if not (is_inherited or uid == self._log.configuration.cluster_uid) or index > machine.applied_index:
             return True
         starts = machine.term_starts
         is_forgotten = len(starts) >= limits.TERM_STARTS_MAX and index < starts[0].index
         return not is_forgotten and term_id != machine.term_id(index)
+
+    def is_inherited_offset(self, queue: QueueKey, offset: int, mark: bytes, incarnation: int = 0) -> bool:
+        """Return whether the origin has issued a reader's offset, and the messages before it are the same here.
+
+        A reader that lags has such an offset although its mark is from after the fork. Released readers have no mark.
+        """
+        machine, origin = self._machine(), self._find_intact_origin()
+        stream = machine.stream(machine.queue_number(queue))
+        if origin is None or stream is None or offset > stream.next_offset:
+            return False
+        has_origins_tag = incarnation >> _NUMBER_BITS == _tag_of(origin.cluster_uid)
+        if not (mark.startswith(origin.cluster_uid.to_bytes(8)) if mark else has_origins_tag):
+            return False
+        if offset <= stream.first_offset:
+            return True
+        # A delayed message or a dead letter may have a body from before the fork, and still have entered after it.
+        fork_ms = next((each.now_ms for each in machine.term_starts if each.index > origin.index and each.now_ms), 0)
+        calendar = machine.log_time_converter
+        last_ms = calendar.wall_to_timer(calendar.wall_ms_at(fork_ms - 1))
+        return any(
+            (each.position + each.shift) // limits.BATCH_MESSAGES_MAX <= origin.index and each.entered_ms <= last_ms
+            for each in stream.read(offset - 1, 1, 0)
+        )
+
+    def _find_intact_origin(self) -> ClusterOrigin | None:
+        origin = self._log.configuration.origin
+        return None if origin is None or origin.is_merged else origin
 
     def check_cursor(self, mark: bytes) -> None:
         """Raise CallError if the mark of a cursor is of a lost history."""
@@ -65,7 +96,11 @@ class HistoryMarks:
 
     @property
     def _tag(self) -> int:
-        return self._log.configuration.cluster_uid % _TAGS + 1
+        return _tag_of(self._log.configuration.cluster_uid)
+
+
+def _tag_of(cluster_uid: int) -> int:
+    return cluster_uid % _TAGS + 1
 
 
 def offset_of_lost_history() -> CallError:

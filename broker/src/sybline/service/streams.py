@@ -80,7 +80,8 @@ class StreamOperations:
         number, offset = stream.number, stream.seek(options.start, self._log.now_ms())
         if not options.name:
             if options.start.kind == "offset":
-                if options.is_reconnect and options.start.value > stream.next_offset:
+                # Without an incarnation, the offset may be of a deleted stream, or one that the reader has chosen.
+                if options.is_reconnect and options.number and options.start.value > stream.next_offset:
                     raise offset_of_lost_history()
                 offset = min(offset, options.start.value)  # It is told how many messages it has missed.
             return StreamReaderArguments(self.turns, number, offset, options), b""

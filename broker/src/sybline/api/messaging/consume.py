@@ -204,7 +204,7 @@ class ConsumeStream:
         caller, options = self._call.caller, read_options(first.stream, self._marks)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
-            if not check_history(first.stream, self._marks) and resumption is not None:
+            if not check_history(caller.queue_key(first.queue), first.stream, self._marks) and resumption is not None:
                 resumption = ConsumerResumeState(resumption.id_prefix)  # Its acks are those of other messages.
         else:
             prefix = resumption.id_prefix if resumption else b""
@@ -394,6 +394,7 @@ class ConsumeStream:
             response.acks_affect_other_keys = machine.shares_state_with_other_keys(consumer.key)
         if consumer.unacked and self._is_resumable:
             response.consumer_timeout_ms = consumer.timeout_ms
+            response.max_attempts = machine.attempts_before_dead_letter(consumer.key)
         if self._session is not None:
             response.session.CopyFrom(self._session)
             self._session = None

@@ -150,13 +150,12 @@ def make_sole_voter(
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.switch_to_new_cluster(uid)
-        if any(each.damage for each in survivors):
+        if is_merged := any(each.damage for each in survivors):
             journal.set_vote(max(each.term for each in survivors) + 1, None)
             write_merged_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
-        origin = ClusterOrigin(
-            chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index, has_own_ids=True
-        )
+        former_uid = chosen.configuration.cluster_uid or chosen.cluster_uid
+        origin = ClusterOrigin(former_uid, chosen.last_index, has_own_ids=True, is_merged=is_merged)
         alone = structs.replace(_member_info_of(chosen), voter=True)
         configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1
