@@ -94,8 +94,8 @@ class ConsumeStream:
         # Resuming:
         self.session = b""  # It is empty if the stream cannot be resumed.
         self.held: set[int] = set()  # The messages whose acks are not sent yet.
-        self.own_timeout_ms = 0  # Members before 0.11.0 report no consumer timeout, so only this one is known.
         self.lease_s = math.inf  # The effective consumer timeout.
+        self.max_attempts = 1.0  # Members before 0.11.0 report neither, so any attempt may be the last.
         self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
         self.failures: NackedOffsets | None = None  # Those of a named reader.
         self.is_suspended = False  # Its RPC has ended, and it is not known yet which messages it keeps.
@@ -221,7 +221,7 @@ class ConsumeStream:
         successor.unacked = successor.granted = len(successor._inherited) + successor.unsent
         if self.failures is None and len(moved) < len(kept):  # A silent member has delivered a nacked one again.
             successor.is_ending.set()  # The next resume requeues it.
-        successor.has_groups = self.has_groups
+        successor.has_groups, successor.max_attempts = self.has_groups, self.max_attempts
         successor.redelivered = {id_: count for id_, count in self.redelivered.items() if id_ in kept}
         self._moved, self.successor = moved, successor
         self._notify_progress()
@@ -311,7 +311,9 @@ class ConsumeStream:
         self._responses += 1
         self.acks_affect_publishes = response.acks_affect_publishes
         self._acks_affect_other_keys = response.acks_affect_other_keys
-        self.lease_s = (response.consumer_timeout_ms or self.own_timeout_ms) / 1000 or math.inf
+        self.lease_s = response.consumer_timeout_ms / 1000 or math.inf
+        if response.consumer_timeout_ms:
+            self.max_attempts = response.max_attempts or math.inf
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
             return

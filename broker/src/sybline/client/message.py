@@ -81,6 +81,8 @@ class Message(Delivered):
         stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
             return self.is_lost
+        if self.failures + 1 >= stream.max_attempts:  # If it were skipped, it could become a dead letter without a run.
+            return self.is_lost
         return (
             stream.is_over
             or read_lease_clock_s() - self._received_s >= stream.lease_s

@@ -271,7 +271,7 @@ class Subscription:
             )
             if skips_keepalives:  # A probe in its place would cost more than the keepalive.
                 stream.on_skip = self._connection.status.note_response
-            stream.sends_exceptions, stream.own_timeout_ms = self._options.sends_exceptions, self._options.timeout_ms
+            stream.sends_exceptions = self._options.sends_exceptions
             serving = self._streams[stream] = asyncio.create_task(self._run_rpc(stream))
             serving.add_done_callback(partial(self._on_stream_task_done, stream))
             ending = asyncio.create_task(stream.is_ending.wait())
