@@ -153,13 +153,12 @@ def _backup_values(status: Mapping[str, Any]) -> dict[str, float | None]:
     verified, reasons = backup.get("lastVerification") or {}, {each["reason"] for each in status.get("conditions", ())}
     counted_from = datetime.fromisoformat(success.get("time") or backup["since"])
     is_asleep = "Hibernated" in reasons
-    has_stopped = "BackupsMissed" in reasons and not (backup.get("schedule") or {}).get("suspended")
     return {
         "last_success_timestamp_seconds": counted_from.timestamp() if success else None,
         "age_seconds": (datetime.now(UTC) - counted_from).total_seconds(),  # noqa: TID251 - the time of the scrape
         "max_age_seconds": None if is_asleep else backup.get("maxAgeSeconds"),
         "bytes": success.get("bytes"),
-        "failing": "BackupFailed" in reasons or has_stopped,
+        "failing": "BackupFailed" in reasons or "BackupsMissed" in reasons,
         "verified_timestamp_seconds": datetime.fromisoformat(verified["finishedAt"]).timestamp()
         if verified.get("id")
         else None,

@@ -81,7 +81,8 @@ def test_a_job_whose_only_pod_is_stuck_fails_at_its_deadline(kube: Kube) -> None
 @pytest.mark.parametrize(
     "cause", ["has created no Job", "spec.backup.suspend", "orders-backup-2 has not ended", "quota"]
 )
-def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -> None:
+def test_status_says_why_two_runs_were_missed_and_only_a_job_that_cannot_start_fails(kube: Kube, cause: str) -> None:
+    is_failure = cause in ("has created no Job", "quota")  # Release 0.10.0 promised True in the other cases.
     start(kube, suspend="suspend" in cause)
     end_job(kube, JOB, "backup", RESULT)
     if "not ended" in cause:
@@ -94,12 +95,14 @@ def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -
         kube.objects[f"{ROOT}/events/e"] = {"metadata": {"name": "e"}, "reason": "FailedCreate", "message": "quota"}
     assert reconcile_once(kube, at(10))["BackedUp"]["status"] == "True"
     missed = reconcile_once(kube, at(11))["BackedUp"]
-    assert (missed["status"], missed["reason"], cause in missed["message"]) == ("False", "BackupsMissed", True)
-    assert any(each.get("reason") == "BackupsMissed" and cause in each["message"] for each in kube.objects.values())
+    assert (missed["status"], missed["reason"]) == (("False", "BackupsMissed") if is_failure else ("True", "Completed"))
+    assert cause in missed["message"]
+    events = [each["message"] for each in kube.objects.values() if each.get("reason") == "BackupsMissed"]
+    assert events == [missed["message"]] * is_failure
     metrics = Metrics()
     metrics.clusters.update(("shop", "orders"), kube.objects[CLUSTER]["status"])
     [failing] = [each for each in metrics.clusters.collect() if each.name == "sybline_operator_backup_failing"]
-    assert failing.samples[0].value == ("suspend" not in cause)
+    assert failing.samples[0].value == is_failure
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from sybline_operator.cluster.idempotent_apply import (
 )
 from sybline_operator.cluster.jobs import ObservedJob, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.cluster.missed_backups import schedule_status, why_runs_were_missed
+from sybline_operator.cluster.missed_backups import MissedRuns, find_missed_runs, schedule_status
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
@@ -154,7 +154,7 @@ class Backups:
         failing |= {component: str(error) for component, error in self._rejected.items()}
         verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
         invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
-        missed = why_runs_were_missed(self._api, self._names, status, backups, self._now)
+        missed = find_missed_runs(self._api, self._names, status, backups, self._now)
         conditions = self._backed_up_condition(status, failing.get(BACKUP, ""), missed), verified
         return BackupReport(status, conditions, bool(running), "; ".join(invalid))
 
@@ -243,17 +243,17 @@ class Backups:
         backup = self._wanted.spec.backup
         return bool(backup and row.get("message") and row.get("store") not in (None, store_digest(backup.s3)))
 
-    def _backed_up_condition(self, status: Json, failing: str, missed: str) -> Condition:
+    def _backed_up_condition(self, status: Json, failing: str, missed: MissedRuns) -> Condition:
         success, failure, max_age_s = status["lastSuccess"], status["lastFailure"], status["maxAgeSeconds"]
         if not failing and failure and not (success and success["finishedAt"] >= failure["finishedAt"]):
             failing = failure["message"]
         if failing:
-            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, "; ".join(filter(None, (failing, missed))))
+            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, "; ".join(filter(None, (failing, missed.text))))
         text = f"the last backup is {success['id']}" if success else "no backup has completed yet"
-        text = "; ".join(filter(None, (text, missed)))
+        text = "; ".join(filter(None, (text, missed.text)))
         if max_age_s and seconds_between(success["time"] if success else status["since"], self._now) > max_age_s:
             return Condition(CONDITION, False, Refusal.BACKUP_TOO_OLD, f"spec.backup.maxAge has passed, and {text}")
-        if missed:
+        if missed.is_failure:
             return Condition(CONDITION, False, Refusal.BACKUPS_MISSED, text)
         if not success:
             return Condition(CONDITION, False, "NoBackupYet", text)

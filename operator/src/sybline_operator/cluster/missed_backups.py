@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from http import HTTPStatus
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
@@ -32,6 +32,13 @@ _UNIT_S: Final = {"h": 3_600, "m": 60, "s": 1}
 _INTERVAL_S_MIN: Final = 60.0  # Kubernetes starts no more than one Job a minute.
 
 
+class MissedRuns(NamedTuple):
+    """Why two scheduled backups in a row have not started. The text is empty if they have."""
+
+    text: str = ""
+    is_failure: bool = False  # A suspended schedule is none, nor is a backup that runs within its timeout.
+
+
 def schedule_status(backup: Backup, before: Json | None, now: str) -> Json | None:
     """Return `status.backup.schedule`. Its time begins anew with each change, because earlier runs were not due."""
     if not backup.schedule:
@@ -53,14 +60,16 @@ def second_run_after(cron: str, time_zone: str, start: datetime) -> datetime | N
     return next(islice(runs, 1, None), None)
 
 
-def why_runs_were_missed(api: KubernetesApi, names: Names, status: Json, jobs: Sequence[ObservedJob], now: str) -> str:
-    """Return why two scheduled backups in a row have not started, or "". `status` is the new `status.backup`.
+def find_missed_runs(
+    api: KubernetesApi, names: Names, status: Json, jobs: Sequence[ObservedJob], now: str
+) -> MissedRuns:
+    """Compare the Jobs with the schedule. `status` is the new `status.backup`.
 
     Raises:
         ApiError: the API server does not respond.
     """
     if not (schedule := status["schedule"]):
-        return ""
+        return MissedRuns()
     running = [job for job in jobs if job.is_scheduled and job.phase == "Running"]
     since = max(
         [
@@ -71,14 +80,15 @@ def why_runs_were_missed(api: KubernetesApi, names: Names, status: Json, jobs: S
     )
     due = second_run_after(schedule["cron"], schedule["timeZone"], datetime.fromisoformat(since))
     if due is None or (datetime.fromisoformat(now) - due).total_seconds() < limits.SCHEDULE_DELAY_S:
-        return ""
+        return MissedRuns()
     if schedule["suspended"]:
         cause = "spec.backup.suspend is set"
     elif running:
         cause = f"the Job {running[0].name} has not ended; see its log and its pod's node, or delete it"
     else:
         cause = _why_no_job_was_created(api, names)
-    return f"no scheduled backup has started since {since}, because {cause}"
+    text = f"no scheduled backup has started since {since}, because {cause}"
+    return MissedRuns(text, is_failure=not (schedule["suspended"] or running))
 
 
 def _why_no_job_was_created(api: KubernetesApi, names: Names) -> str:

@@ -46,7 +46,7 @@ class Refusal(StrEnum):
     STATE_DISPUTED = "StateDisputed"  # the states of members differ, and no majority decides
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
     BACKUP_FAILED = "BackupFailed"  # the last backup failed, or the next one cannot start
-    BACKUPS_MISSED = "BackupsMissed"  # two scheduled runs in a row have not started
+    BACKUPS_MISSED = "BackupsMissed"  # Kubernetes has not started two scheduled runs in a row, although it should
     BACKUP_TOO_OLD = "BackupTooOld"
     VERIFICATION_FAILED = "VerificationFailed"  # the latest backup does not restore, or cannot be checked
     RESTORE_FAILED = "RestoreFailed"  # no member starts until the restore succeeds
