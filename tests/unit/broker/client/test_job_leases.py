@@ -108,9 +108,15 @@ def test_worker_warns_of_a_silence_that_can_outlast_its_leases(caplog, silence, 
     assert caplog.text.count("a job can start again") == warnings
 
 
-@pytest.mark.parametrize(("error", "waits"), [(ConnectionRefusedError, False), (TimeoutError, True)])
-def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(new_channel, monkeypatch, caplog, error, waits):
+@pytest.mark.parametrize(
+    ("error", "outage_s", "waits"),
+    [(ConnectionRefusedError, 0, False), (TimeoutError, 0, True), (TimeoutError, 30, False)],
+)
+def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(
+    new_channel, monkeypatch, caplog, error, outage_s, waits
+):
     monkeypatch.setattr(job_resuming, "_PAUSE_S", 0.01)
+    monkeypatch.setattr(job_resuming, "_POLL_S", 0.01)
     monkeypatch.setattr(job_resuming, "_EXIT_S", exit_s := 0.3 if waits else 10)
     monkeypatch.setattr(job_failover, "_left_at_s", {})
 
@@ -119,8 +125,10 @@ def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(new_channe
 
     resumer, channel = Resumer(read_resume_options(None, None), connect), new_channel()
     resumer.leases.settle(resumer.leases.receive(channel, "m:1", lambda *_: None), "ack")
+    began_s = time.monotonic()
     resumer.lose(channel)
-    thread, began_s = resumer._thread, time.monotonic()
+    thread = resumer._thread
+    monkeypatch.setattr(job_resuming, "monotonic", lambda: time.monotonic() + outage_s)
     resumer.close()
     assert (time.monotonic() - began_s >= exit_s, "those jobs may run again" in caplog.text) == (waits, True)
     thread.join()
