@@ -188,7 +188,7 @@ async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str
             assert raised.value.code() is grpc.StatusCode.FAILED_PRECONDITION
 
 
-@pytest.mark.parametrize("event", ["restore", "recovery"])
+@pytest.mark.parametrize("event", ["restore", "recovery", "rollback"])
 async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history(tmp_path: Path, event: str) -> None:
     async def fetch(**fields: Any) -> Any:
         async with await logged_in(disaster.member.address) as client:
@@ -201,6 +201,7 @@ async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history
         await disaster.save()
         with ExitStack() as stack:
             readers = [stack.enter_context(disaster.consumer(each, "ledger")) for each in pythons]
+            await broker.create_queue("later")  # So the marks are from after the fork.
             lagging = await fetch(stream={"start": "first"}, max_messages=2)
             await wait_for_line(readers[0][1], "saved-2")
             await wait_for_line(readers[1][1], "saved-2")

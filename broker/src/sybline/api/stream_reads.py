@@ -134,7 +134,7 @@ class StreamFetch:
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
             raise invalid("cursor", "cursor must come from the previous response to the same reader")
         cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""), bytes.fromhex(found[4] or ""))
-        if not marks.is_inherited_offset(key, cursor.offset, cursor.mark):
+        if marks.is_lost(cursor.mark) and not marks.is_inherited_offset(key, cursor.offset, cursor.mark):
             marks.check_cursor(cursor.mark)
         if cursor.offset > (stream := self._find_stream(cursor)).next_offset:
             raise invalid("cursor", "cursor is beyond the end of the stream; start again without it")

@@ -45,27 +45,36 @@ class HistoryMarks:
         return not is_forgotten and term_id != machine.term_id(index)
 
     def is_inherited_offset(self, queue: QueueKey, offset: int, mark: bytes, incarnation: int = 0) -> bool:
-        """Return whether the origin has issued a reader's offset, and the messages before it are the same here.
+        """Return whether the messages before an offset of a lost history are the same in this one.
 
         A reader that lags has such an offset although its mark is from after the fork. Released readers have no mark.
         """
-        machine, origin = self._machine(), self._find_intact_origin()
+        machine, shared = self._machine(), self._find_last_shared_index(mark, incarnation)
         stream = machine.stream(machine.queue_number(queue))
-        if origin is None or stream is None or offset > stream.next_offset:
-            return False
-        has_origins_tag = incarnation >> _NUMBER_BITS == _tag_of(origin.cluster_uid)
-        if not (mark.startswith(origin.cluster_uid.to_bytes(8)) if mark else has_origins_tag):
+        if not shared or stream is None or offset > stream.next_offset:
             return False
         if offset <= stream.first_offset:
             return True
         # A delayed message or a dead letter may have a body from before the fork, and still have entered after it.
-        fork_ms = next((each.now_ms for each in machine.term_starts if each.index > origin.index and each.now_ms), 0)
+        fork_ms = next((each.now_ms for each in machine.term_starts if each.index > shared and each.now_ms), 0)
         calendar = machine.log_time_converter
-        last_ms = calendar.wall_to_timer(calendar.wall_ms_at(fork_ms - 1))
+        last_ms = calendar.wall_to_timer(calendar.wall_ms_at(fork_ms - 1)) + 1  # A term may repeat the last stamp.
         return any(
-            (each.position + each.shift) // limits.BATCH_MESSAGES_MAX <= origin.index and each.entered_ms <= last_ms
+            (each.position + each.shift) // limits.BATCH_MESSAGES_MAX <= shared and each.entered_ms <= last_ms
             for each in stream.read(offset - 1, 1, 0)
         )
+
+    def _find_last_shared_index(self, mark: bytes, incarnation: int) -> int:
+        """Return the last entry that this history is known to share with a lost one, or 0."""
+        machine, origin = self._machine(), self._find_intact_origin()
+        if len(mark) != _MARK.size:
+            has_origins_tag = origin is not None and incarnation >> _NUMBER_BITS == _tag_of(origin.cluster_uid)
+            return origin.index if origin and has_origins_tag and not mark else 0
+        uid, _, term_id = _MARK.unpack(mark)
+        if uid != self._log.configuration.cluster_uid:
+            return origin.index if origin and uid == origin.cluster_uid else 0
+        ends = (each.index - 1 for each in machine.term_starts[1:])  # A rollback has cut the term short.
+        return next((each for each in ends if machine.term_id(each) == term_id), 0)
 
     def _find_intact_origin(self) -> ClusterOrigin | None:
         origin = self._log.configuration.origin
