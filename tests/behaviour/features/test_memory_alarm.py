@@ -39,6 +39,15 @@ def test_hashes_begin_only_while_they_fit(used_mib, hashes):
     assert room.begin_hash() + room.begin_hash() == hashes
 
 
+@pytest.mark.parametrize(("used_mib", "passing_mib"), [(236, 32), (237, 0)])
+def test_hash_is_exempt_from_the_alarm_unless_the_limit_is_close(used_mib, passing_mib):
+    used = iter((100, used_mib))
+    room = MemoryRoom(lambda: (next(used) * limits.MIB, 256 * limits.MIB))
+    assert room.passing_bytes() == 0
+    assert room.begin_hash()
+    assert room.passing_bytes() == passing_mib * limits.MIB
+
+
 async def test_password_checks_take_turns_during_an_alarm(api, monkeypatch):
     running, scrypt = threading.Lock(), passwords._scrypt
 

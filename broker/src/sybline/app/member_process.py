@@ -301,7 +301,11 @@ class MemberProcess:
         peer_tls = None if self._tls is None else self._tls.peers
         settings = member_settings(self._settings, peer_tls, earlier_secrets=earlier_secrets)
         return Member(
-            replace(settings, max_state_version=lambda: self._live.effective.member.max_state_version),
+            replace(
+                settings,
+                max_state_version=lambda: self._live.effective.member.max_state_version,
+                passing_bytes=self._room.passing_bytes,
+            ),
             clock=self._clock,
             on_note=polls.on_note,
             observer=self._metrics,

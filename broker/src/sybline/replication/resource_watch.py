@@ -106,10 +106,12 @@ class ResourceWatch:
         is_full: Callable[[], bool],
         measured: Callable[[AbstractSet[Resource]], None],
         coming_bytes: Callable[[], int],
+        passing_bytes: Callable[[], int],
     ) -> None:
         """`is_full` returns whether the log is out of disk space. `measured` gets the alarms after each measurement.
 
         `coming_bytes` returns the memory that the state will take without another publish, which counts as used.
+        `passing_bytes` returns that of running password checks, which raises no alarm.
         """
         self._member = member
         self._directory = directory
@@ -117,6 +119,7 @@ class ResourceWatch:
         self._pressure = pressure
         self._is_full = is_full
         self._coming_bytes = coming_bytes
+        self._passing_bytes = passing_bytes
         self._measured = measured
         self._measuring: asyncio.Future[ResourceMeasurement] | None = None
         self._open_files_max = open_files_max()
@@ -204,6 +207,7 @@ class ResourceWatch:
 
     async def _measure_in_thread(self) -> ResourceMeasurement:
         """Measure in a worker thread. A pending measurement is reused, so a hung disk blocks only one thread."""
+        exempt_bytes = self._exempt_bytes()  # A check may end between the measurement and its result.
         if self._measuring is None:
             self._measuring = asyncio.get_running_loop().run_in_executor(
                 None, measure, self._directory, self._marks.counts_mapped_files
@@ -213,8 +217,16 @@ class ResourceWatch:
             if self._measuring.done():
                 measured, self._measuring = self._measuring.result(), None
                 used_bytes = measured.resident_bytes
-                return replace(measured, resident_bytes=used_bytes and used_bytes + self._coming_bytes())
+                correction_bytes = self._coming_bytes() - max(exempt_bytes, self._exempt_bytes())
+                return replace(measured, resident_bytes=used_bytes and used_bytes + correction_bytes)
         return ResourceMeasurement(None, 0, None, None, {Resource.DISK.value: "it does not respond"})
+
+    def _exempt_bytes(self) -> int:
+        """Return the used memory that does not count. A watermark in bytes refers to all of it.
+
+        Nothing is exempt during an alarm, which a check that has not touched its memory yet would otherwise clear.
+        """
+        return 0 if self._marks.counts_mapped_files or Resource.MEMORY in self._alarms else self._passing_bytes()
 
     def _is_disk_low(self, measured: ResourceMeasurement, *, was_low: bool) -> bool:
         if measured.disk_free_bytes is None:

@@ -61,6 +61,10 @@ class MemoryRoom:
     def is_hashing(self) -> bool:
         return self._hashing_bytes > 0
 
+    def passing_bytes(self) -> int:
+        """Return the memory of the running hashes, which is free again in a moment, or 0 if the limit is close."""
+        return self._hashing_bytes if self._hashing_bytes and self._free_bytes(_RATIONED_MARGINS) > 0 else 0
+
     def begin_hash(self) -> bool:
         """Reserve the memory of a password hash until `end_hash`, or return False. Any thread may call both."""
         with self._lock:

@@ -32,6 +32,7 @@ class Machine:
         self.log_is_full = False
         self.trims = 0
         self.coming_bytes = 0
+        self.passing_bytes = 0
 
     def disk_usage(self, _directory: Path) -> SimpleNamespace:
         return SimpleNamespace(free=_told(self.free_bytes), total=1_000)
@@ -61,6 +62,7 @@ class Bench:
             is_full=lambda: machine.log_is_full,
             measured=self.told.append,
             coming_bytes=lambda: machine.coming_bytes,
+            passing_bytes=lambda: machine.passing_bytes,
         )
 
     async def events(self) -> list[tuple[str, str]]:
@@ -204,4 +206,39 @@ async def test_memory_watermark_follows_a_changing_limit(bench: Bench, monkeypat
 
 async def test_memory_that_the_state_will_take_raises_the_alarm_in_advance(bench: Bench) -> None:
     bench.machine.coming_bytes = 600
+    assert await bench.events() == [("resource_short", "memory")]
+
+
+@pytest.fixture
+def limited(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> Bench:
+    """The watermark of 1,000 bytes derives from a limit, and a password check of 200 bytes is running."""
+    monkeypatch.setattr(resource_watch, "memory_limit_bytes", lambda: 1_250)
+    monkeypatch.setattr(resource_watch, "anonymous_bytes", lambda: bench.machine.resident_bytes)
+    bench.watch.set_watermarks(replace(MARKS, memory_high_ratio=0.8))
+    bench.machine.passing_bytes = 200
+    return bench
+
+
+async def test_password_check_neither_raises_nor_clears_an_alarm(limited: Bench) -> None:
+    limited.machine.resident_bytes = 1_200
+    assert await limited.events() == []
+    limited.machine.resident_bytes = 1_201
+    assert await limited.events() == [("resource_short", "memory")]
+    limited.machine.resident_bytes = 1_001  # The next check has not touched its memory yet.
+    assert await limited.events() == []
+
+
+async def test_password_check_that_ends_after_the_measurement_raises_no_alarm(
+    limited: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def measure_and_end_check() -> int:
+        limited.machine.passing_bytes = 0
+        return 1_200
+
+    monkeypatch.setattr(resource_watch, "anonymous_bytes", measure_and_end_check)
+    assert await limited.events() == []
+
+
+async def test_password_check_counts_toward_a_watermark_in_bytes(bench: Bench) -> None:
+    bench.machine.resident_bytes, bench.machine.passing_bytes = 1_001, 200
     assert await bench.events() == [("resource_short", "memory")]
