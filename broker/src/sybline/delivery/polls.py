@@ -20,6 +20,7 @@ _ASKED: Final = b"A"
 _YES: Final = b"\x01"
 _NO: Final = b"\x00"
 _NEVER_S: Final = float("-inf")
+_RECENT_MS: Final = limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
 
 
 def _pad_consumer_id(consumer: bytes) -> bytes:
@@ -74,15 +75,17 @@ class RecentPolls:
         return len(self._queues)
 
     def record_poll(self, queue: QueueKey, consumer: bytes) -> None:
-        """Record a poll."""
-        recent = self._queues.get(queue)
+        """Record a poll. A new queue replaces those without a recent one, which may have been deleted long ago."""
+        recent, now_s = self._queues.get(queue), self._clock.monotonic_s()
         if recent is None:
+            while self._queues and (now_s - next(iter(self._queues.values())).last_s) * 1000 > _RECENT_MS:
+                self._queues.popitem(last=False)
             recent = self._queues[queue] = _RecentPollers()
             if len(self._queues) > limits.QUEUES_MAX:
                 self._queues.popitem(last=False)
         else:
             self._queues.move_to_end(queue)
-        recent.record_poll(_pad_consumer_id(consumer), self._clock.monotonic_s())
+        recent.record_poll(_pad_consumer_id(consumer), now_s)
 
     def has_other_recent_poller(self, queue: QueueKey, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
@@ -90,7 +93,7 @@ class RecentPolls:
         if recent is None:
             return False
         age_s = self._clock.monotonic_s() - recent.last_other_poll_s(_pad_consumer_id(consumer))
-        return age_s * 1000 <= limits.POLL_MEMORY_MS + limits.POLL_REPORT_MS
+        return age_s * 1000 <= _RECENT_MS
 
     def on_note(self, note: bytes) -> bytes:
         """Handle a member's note and return the reply, which is empty for a malformed note."""

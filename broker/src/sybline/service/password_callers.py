@@ -39,7 +39,7 @@ class PasswordAuthenticator:
         self._machine = api_context.machine
         self._credentials = Credentials(api_context)
         self._key = secrets.token_bytes(32)
-        self._verified: OrderedDict[str, tuple[_Passwords, frozenset[bytes]]] = OrderedDict()  # Digests, by user.
+        self._verified: OrderedDict[str, tuple[_Passwords, tuple[bytes, ...]]] = OrderedDict()  # Digests, by user.
         # Requests with the same password wait for the first one's hash. Only they keep a lock alive.
         self._verifying: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
 
@@ -102,10 +102,10 @@ class PasswordAuthenticator:
         )
         return None
 
-    def _verified_password_digests(self, credential: Credential) -> frozenset[bytes]:
+    def _verified_password_digests(self, credential: Credential) -> tuple[bytes, ...]:
         """Return the digests of the passwords that were verified against a credential."""
-        passwords, digests = self._verified.get(credential.username, (None, frozenset[bytes]()))
-        return digests if passwords == _credential_version(credential) else frozenset()
+        passwords, digests = self._verified.get(credential.username, (None, ()))
+        return digests if passwords == _credential_version(credential) else ()
 
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
         await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
@@ -122,7 +122,7 @@ class PasswordAuthenticator:
         self._credentials.rehash_in_background(credential, right)
         self._verified[username] = (
             _credential_version(credential),
-            self._verified_password_digests(credential) | {self._digest(right)},
+            tuple({*self._verified_password_digests(credential), self._digest(right)}),  # A set is four times as large.
         )
         self._verified.move_to_end(username)
         if len(self._verified) > limits.USERS_MAX:

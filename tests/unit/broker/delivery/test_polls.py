@@ -75,6 +75,16 @@ def test_poll_records_are_bounded(polls: RecentPolls) -> None:
     assert polls.has_other_recent_poller("q5", TWO)
 
 
+def test_queues_without_a_recent_poll_are_forgotten(polls: RecentPolls, clock: ManualClock) -> None:
+    polls.record_poll("deleted", ONE)
+    clock.now_s += 1
+    polls.record_poll("recent", ONE)
+    clock.now_s += REMEMBERED_S
+    polls.record_poll("new", ONE)
+    assert len(polls) == 2
+    assert polls.has_other_recent_poller("recent", TWO)
+
+
 def test_polling_consumer_is_reported_to_the_leader_at_once_and_then_once_per_interval(clock: ManualClock) -> None:
     reports = PollReportThrottle(clock)
     assert reports.is_due("q", ONE, 1)
