@@ -204,6 +204,7 @@ class _Reconcile:
         report = certificates.finish(outcome.seen)
         status, facts = self._build_status(outcome, report)
         backups = self._reconcile_backups(outcome.seen, facts)
+        self._recorder.record_remark(Refusal.BACKUPS_MISSED, backups.missed)
         self._complete_status(status, facts, outcome, backups)
         refresh_s = self._write_status(status, facts)
         return _choose_delay_s(outcome, facts, report, backups, refresh_s)

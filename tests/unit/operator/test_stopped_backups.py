@@ -81,7 +81,7 @@ def test_a_job_whose_only_pod_is_stuck_fails_at_its_deadline(kube: Kube) -> None
 @pytest.mark.parametrize(
     "cause", ["has created no Job", "spec.backup.suspend", "orders-backup-2 has not ended", "quota"]
 )
-def test_status_says_why_two_runs_were_missed_and_only_a_job_that_cannot_start_fails(kube: Kube, cause: str) -> None:
+def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -> None:
     is_failure = cause in ("has created no Job", "quota")  # Release 0.10.0 promised True in the other cases.
     start(kube, suspend="suspend" in cause)
     end_job(kube, JOB, "backup", RESULT)
@@ -97,8 +97,13 @@ def test_status_says_why_two_runs_were_missed_and_only_a_job_that_cannot_start_f
     missed = reconcile_once(kube, at(11))["BackedUp"]
     assert (missed["status"], missed["reason"]) == (("False", "BackupsMissed") if is_failure else ("True", "Completed"))
     assert cause in missed["message"]
-    events = [each["message"] for each in kube.objects.values() if each.get("reason") == "BackupsMissed"]
-    assert events == [missed["message"]] * is_failure
+    reconcile_once(kube, at(12))
+    [event] = [each for each in kube.objects.values() if each.get("reason") == "BackupsMissed"]
+    assert (event["type"], event["count"], cause in event["message"]) == (
+        "Warning" if is_failure else "Normal",
+        1,
+        True,
+    )
     metrics = Metrics()
     metrics.clusters.update(("shop", "orders"), kube.objects[CLUSTER]["status"])
     [failing] = [each for each in metrics.clusters.collect() if each.name == "sybline_operator_backup_failing"]

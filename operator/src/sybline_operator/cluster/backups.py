@@ -62,6 +62,7 @@ class BackupReport:
     conditions: tuple[Condition, ...]
     is_running: bool = False  # Pods of Jobs are not watched, so they must be polled.
     invalid: str = ""  # Why the API server finds a schedule invalid.
+    missed: str = ""  # Why runs were missed, unless that is the reason of the condition, which has its own event.
 
 
 _NOT_VERIFIED: Final = Condition(VERIFIED, False, "NotAsked", "spec.backup.verifySchedule is not set")
@@ -155,8 +156,9 @@ class Backups:
         verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
         invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
         missed = find_missed_runs(self._api, self._names, status, backups, self._now)
-        conditions = self._backed_up_condition(status, failing.get(BACKUP, ""), missed), verified
-        return BackupReport(status, conditions, bool(running), "; ".join(invalid))
+        backed_up = self._backed_up_condition(status, failing.get(BACKUP, ""), missed)
+        remark = "" if backed_up.reason == Refusal.BACKUPS_MISSED else missed.text
+        return BackupReport(status, (backed_up, verified), bool(running), "; ".join(invalid), remark)
 
     def _list_jobs(self) -> list[ObservedJob]:
         api, names = self._api, self._names
