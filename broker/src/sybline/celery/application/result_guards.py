@@ -2,7 +2,6 @@
 
 import logging
 import sys
-from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -29,10 +28,12 @@ def renew_django_connections() -> None:
     """Close those that the database has dropped. Celery does that only around tasks, so never in prefork's parent."""
     if (db := sys.modules.get("django.db")) is not None and sys.modules["django.conf"].settings.configured:
         for alias in db.connections:
-            with suppress(Exception):  # An engine may lack its driver or this check, and the backend may not need it.
+            try:
                 each = db.connections[alias]
                 if each.connection is not None and not each.in_atomic_block and not each.is_usable():
                     each.close()
+            except Exception as error:  # noqa: BLE001 - an engine may lack its driver or this check
+                log.debug("The database %s could not be checked, and the backend may not need it: %r", alias, error)
 
 
 class ResultGuard(ChordCounting):
