@@ -15,6 +15,7 @@ from kombu.asynchronous import Hub
 from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
+from sybline.celery.application import commands  # noqa: F401 - a first import under short limits would keep them
 from sybline.client import job_failover
 from sybline.dramatiq import SyblineBroker, connections
 from sybline.replication.pressure import Resource, ResourceAlarm
@@ -224,16 +225,16 @@ async def test_command_passes_a_silent_member_and_is_stored_once() -> None:
 
 
 @slow
-async def test_command_raises_during_an_alarm(monkeypatch) -> None:
-    monkeypatch.setattr("sybline.celery.application.commands._CONFIRM_S", 1.5)
-
+async def test_command_only_warns_during_an_alarm(caplog) -> None:
     def program(scene: Scene) -> None:
         scene.amqp.api.log.short = ALARM
-        with pytest.raises(OperationalError, match="disk is almost full"):
+        for _ in range(2):
             scene.app.control.broadcast("shutdown")
         scene.amqp.api.log.short = None
 
     await run_sender(program)
+    warnings = [each for each in caplog.messages if each.startswith("The command shutdown is not confirmed")]
+    assert ["disk is almost full" in each and "seconds" not in each for each in warnings] == [True, True]
 
 
 @slow

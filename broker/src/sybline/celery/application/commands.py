@@ -1,23 +1,27 @@
 """Confirms the commands of remote control that get no reply, and sends them past a silent member, like tasks."""
 
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
-from sybline.celery.application.connections import as_kombu_error, new_send
+from kombu.exceptions import OperationalError
+
+from sybline.celery.application.connections import WatchedConnection, as_kombu_error, new_send
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, can_pipeline, serialize
 from sybline.celery.mixins import Extension, extend
 from sybline.client.job_failover import RESPONSE_S, current_send
 
-_CONFIRM_S: Final = RESPONSE_S + 2  # It ends the wait for an alarm, and follows the limits for a silent member.
+_CONFIRM_S: Final = RESPONSE_S + 2  # It follows the limits for a silent member.
 _REPLY_AT: Final = 3  # Of the parameter `reply`, among those after the command.
 _sender: ContextVar[Any] = ContextVar("sender", default=None)  # The application whose command is being sent.
+log = logging.getLogger(__name__)
 
 
 def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: str, *values: Any, **options: Any) -> Any:
-    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command.
+    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command or an alarm.
 
     A caller that asks for replies sees a loss by their absence. It may be a probe, which an alarm must not delay.
     """
@@ -50,6 +54,17 @@ class _Mailbox(Extension):
             yield _CommandProducer(app, producer) if is_confirmed else producer
 
 
+class _AlarmError(Exception):
+    """The member reads the command only after its alarm."""
+
+
+class _CommandPipeline(Pipeline):
+    def _read(self, connection: WatchedConnection) -> None:
+        if self.is_blocked:
+            raise _AlarmError(connection.watch.alarm)
+        super()._read(connection)
+
+
 class _CommandProducer:
     """Stands for a kombu producer while one command is published."""
 
@@ -62,10 +77,15 @@ class _CommandProducer:
     def publish(self, body: Any, **options: Any) -> None:
         options["retry_policy"] = self._app.conf.task_publish_retry_policy  # kombu would retry for ever.
         serialize(command := OutgoingTask(body["method"], {}, body=body, options=options))
-        pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S)
+        pipeline = _CommandPipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S)
         try:
             with _sending(self._producer.connection):
                 pipeline.add(command)
                 pipeline.flush()
+        except (_AlarmError, OperationalError) as error:
+            if not pipeline.is_blocked:
+                raise
+            # Released programs expect a command to return during an alarm.
+            log.warning("The command %s is not confirmed, and may arrive after the alarm: %s", body["method"], error)
         finally:
             pipeline.abort()  # After a confirm, this does nothing.

@@ -192,6 +192,11 @@ class Pipeline:
         if self._open:
             self._run(0)
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the last member has announced an alarm."""
+        return self._channel is not None and self._channel.watch.is_blocked
+
     def abort(self) -> None:
         """Drop the connection if it may be blocked, or in the middle of a frame."""
         if any(each.state == "unconfirmed" for each in self._open.values()):
@@ -255,8 +260,11 @@ class Pipeline:
                 self._write(channel, self._unsent[0])
                 self._unsent.popleft()
             else:
-                channel.connection.drain_events(timeout=self._timeout_s)
+                self._read(channel.connection)
         self._release_numbers()
+
+    def _read(self, connection: WatchedConnection) -> None:
+        connection.drain_events(timeout=self._timeout_s)
 
     def _ensure_channel(self) -> _ConfirmChannel:
         if self._channel is None or not self._channel.is_usable:
