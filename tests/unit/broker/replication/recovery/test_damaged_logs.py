@@ -2,6 +2,7 @@
 
 import random
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from sybline.replication.recovery.forced_configuration import (
     make_sole_voter,
 )
 from sybline.replication.recovery.inspection import read_survivor, verify
+from sybline.service.positions import HistoryMarks
 from sybline.storage.journal import NO_OP
 from tests.simulation.disk import SimulatedDisk
 from tests.support.damaged_journal import ENTRIES, OPTIONS, ROOT, files_of, flip_entry, start, stored_log
@@ -52,6 +54,19 @@ def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_op
     assert [entry.index for entry in ENTRIES if journal.read_stored_entry(entry.index) != entry] == everywhere
     assert {journal.entry(index).kind for index in everywhere} == {NO_OP}
     assert journal.cluster_uid != outlook.best.cluster_uid
+
+
+def test_recovery_from_damaged_logs_rejects_a_position_that_an_intact_one_keeps() -> None:
+    def is_lost(indexes: tuple[int, ...]) -> bool:
+        disk, outlook = damaged(indexes)
+        log = SimpleNamespace(configuration=outlook.best.configuration)
+        machine = SimpleNamespace(version=11, applied_index=4, term_starts=(), term_id=lambda _: 1)
+        marks = HistoryMarks(SimpleNamespace(log=log, machine=lambda: machine))
+        mark = marks.issue()
+        log.configuration = make_sole_voter(disk, outlook.best, options=OPTIONS)
+        return marks.is_lost(mark)
+
+    assert (is_lost(()), is_lost((3,))) == (False, True)
 
 
 def test_forced_recovery_advises_restoring_a_backup_if_the_start_of_the_log_is_missing() -> None:
