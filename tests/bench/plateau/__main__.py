@@ -1,159 +1,62 @@
-"""`make bench ONLY=plateau`: the memory of three members while all their caches and the table of producers are full.
+"""`make bench ONLY=plateau`: the memory of three members while all their caches and tables are filled.
 
-Each round replaces their contents, and writes enough log for a compaction. The leader serves all clients, so it is the
-worst case. The run fails if a cache is not full, the memory still grows, or a member raises an alarm.
+Each round replaces contents, and writes enough log for a compaction. The leader serves all clients, so it is the worst
+case. The run fails if a table is not filled, the memory still grows, or a member raises an alarm.
 """
 
 import argparse
 import asyncio
 import contextlib
-import json
-import re
-import secrets
 import sys
 import tempfile
-from collections.abc import AsyncIterator
-from functools import partial
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 import sybline
 from sybline import limits
-from sybline.amqp_codec.sequences import PRODUCER_BYTES, SEQUENCE_HEADER, write_sequence
-from sybline.util.memory_budget import MAPPED_FILES_BYTES
-from tests.bench.plateau import caches
-from tests.support.amqp import AmqpClient, Channel
+from tests.bench.plateau import declarations, messages, probe, residents, visitors
+from tests.bench.plateau.levels import Levels
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster, Member
-from tests.support.memory_limit import memory_group, program_in
-from tests.support.refusals import refused
-from tests.support.waiting import wait_until
+from tests.support.issuer import Issuer
+from tests.support.redis_server import RedisServer
 
 FULL_LIMIT_MIB: Final = 1_024  # From here on, every cache has its full size.
 SINGLES_PER_MIB: Final = 3  # Of the limit. Two rounds of entries with one message fill the caches of streams and scans.
-SENDERS: Final = 20  # A connection gets one new producer into each commit.
-JOB_QUEUES: Final = ("jobs-0", "jobs-1")  # Together they reach JOB_NAMES_MAX.
-BULK_BYTES, BULK_BODY_BYTES = 96 * limits.MIB, 256 * limits.KIB
-WARM_UP_ROUNDS: Final = 6  # The leader still gains about 1 MiB in each of these.
+WARM_UP_ROUNDS: Final = 14  # They take about six minutes, after which the first rows have expired in every table.
 GROWTH_MIB_MAX: Final = 3
 COMPACTIONS_MIN: Final = 3
-FULL_SHARE: Final = 0.95
+FULL_SHARE: Final = 0.9  # The log tail evicts whole entries, of up to 8% of its size.
 STEP_S: Final = 900.0
-SETTINGS: Final = {"ELECTION_TIMEOUT": "10", "SNAPSHOT_THRESHOLD": "500", "PYTHONPATH": str(ROOT)}
+SETTINGS: Final = {
+    "ELECTION_TIMEOUT": "10",
+    "SNAPSHOT_THRESHOLD": "500",
+    "TOKEN_DURATION": "60",  # Idle sessions and logouts then expire after six minutes.
+    "PYTHONPATH": str(ROOT),
+}
 
 
-def limit_memory(member: Member, limit_bytes: int, groups: contextlib.ExitStack) -> str:
-    """Give a member a cgroup, or else the watermark of that limit, and return which."""
-    member.program = script = member.directory / f"filled-{member.id}"
-    script.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m {caches.__name__} "{member.directory}" "$@"\n')
-    script.chmod(0o755)
-    if group := groups.enter_context(memory_group(str(member.id), limit_bytes)):
-        member.program = program_in(group, script, member.directory / f"limited-{member.id}")
-        return "a cgroup"
-    mark = int(limit_bytes * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) + MAPPED_FILES_BYTES
-    member.environment["SYBLINE_LIMITS__MEMORY_HIGH_MARK_BYTES"] = str(mark)
-    return "only the watermark"
+class Round(NamedTuple):
+    used_mib: list[float]  # By member.
+    unfilled: list[str]
+    compactions: int
 
 
-def measure_mib(member: Member) -> float:
-    """Return the memory without mapped files, as the alarm counts it."""
-    assert member.process is not None
-    (used_kib,) = re.findall(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{member.process.pid}/status").read_text())
-    return int(used_kib) / limits.KIB
+def list_unfilled(levels: Levels) -> list[str]:
+    shares = {name: size / visitors.HELD.get(name, bound) for name, (size, bound) in levels.items()}
+    return [f"{name} {share:.0%}" for name, share in shares.items() if share < FULL_SHARE]
 
 
-async def watch_peaks(cluster: Cluster, peaks_mib: dict[int, float]) -> None:
-    while True:
-        for number, member in cluster.members.items():
-            peaks_mib[number] = max(peaks_mib.get(number, 0), measure_mib(member))
-        await asyncio.sleep(0.05)
-
-
-class Load:
-    """The clients of the leader."""
-
-    def __init__(self, member: Member, broker: sybline.Broker) -> None:
-        self._member, self._broker = member, broker
-
-    async def declare(self) -> None:
-        for name in (*JOB_QUEUES, "bulk", "kept", "scanned", "sent"):
-            await self._broker.create_queue(name, job_figures="always" if name in JOB_QUEUES else "never")
-        await self._broker.create_queue("events", queue_type="stream", retention_bytes=limits.MIB)
-        async with self._open_channel() as channel:
-            for name, key in {
-                JOB_QUEUES[0]: "single",
-                "events": "single",
-                "scanned": "single",
-                "sent": "sender",
-            }.items():
-                await channel.call("queue.bind", queue=name, exchange="amq.topic", routing_key=key)
-
-    async def consume(self, queue: str) -> None:
-        async with self._broker.consume(queue, prefetch=50) as consumer:
-            async for message in consumer:
-                message.ack()
-
-    @contextlib.asynccontextmanager
-    async def _open_channel(self) -> AsyncIterator[Channel]:
-        client = AmqpClient(*await asyncio.open_connection("127.0.0.1", self._member.amqp_port))
-        with contextlib.closing(client.writer):
-            await client.log_in()
-            await (channel := await client.channel()).call("confirm.select")
-            yield channel
-            await client.close()
-
-    async def _send_as_new_producers(self, count: int) -> None:
-        async with self._open_channel() as channel:
-            for _ in range(count):
-                number = write_sequence(secrets.token_hex(PRODUCER_BYTES), 1)
-                await send(channel, "sender", b"x", headers={SEQUENCE_HEADER: number})
-
-    async def run_round(self, producers: int, singles: int) -> None:
-        broker = self._broker
-        await asyncio.gather(
-            *(self._send_as_new_producers(producers // caches.COPIES // SENDERS) for _ in range(SENDERS))
-        )
-        await broker.purge("sent")
-        await broker.purge("kept")  # Its messages have kept cold files alive since the last round.
-        for _ in range(BULK_BYTES // (8 * BULK_BODY_BYTES)):
-            await broker.publish_many("bulk", [bytes(BULK_BODY_BYTES)] * 7)
-            await broker.publish("kept", bytes(BULK_BODY_BYTES))
-        for queue in JOB_QUEUES:
-            names = range(limits.JOB_NAMES_PER_QUEUE_MAX)
-            await broker.publish_many(queue, [build_job(f"shop.tasks.task_{each}") for each in names])
-        async with self._open_channel() as channel:
-            for _ in range(singles):
-                await send(channel, "single", build_job("single"))
-        assert await broker.count_jobs("scanned", job="single") == singles
-        await broker.purge("scanned")
-
-    async def fill_other_caches(self) -> dict[str, float]:
-        """Return the used share of each cache, after a password check beside them all."""
-        self._member.signal(caches.FILL)
-        report = self._member.directory / caches.REPORT
-        await wait_until(partial(asyncio.to_thread, report.exists), what="caches", poll_s=0.2, deadline_s=STEP_S)
-        shares: dict[str, float] = json.loads(report.read_text())
-        report.unlink()
-        async with Client(self._member.address) as client:
-            with refused("UNAUTHENTICATED"):
-                await client.login(secrets.token_hex(8), "wrong")
-        return shares
-
-
-async def send(channel: Channel, key: str, body: bytes, **properties: Any) -> None:
-    channel.publish(key, body, exchange="amq.topic", **properties)
-    assert (reply := await channel.receive()).name == "basic.ack", reply
-
-
-def build_job(name: str) -> bytes:
-    return json.dumps({"actor_name": name, "message_id": secrets.token_hex(16), "args": ["x" * 200]}).encode()
-
-
-def judge(cluster: Cluster, rounds: list[list[float]], shares: dict[str, float], compactions: int) -> list[str]:
-    findings = [f"the cache '{name}' is only {share:.0%} full" for name, share in shares.items() if share < FULL_SHARE]
-    if compactions < COMPACTIONS_MIN:
+def judge(cluster: Cluster, rounds: list[Round]) -> list[str]:
+    judged, findings = rounds[WARM_UP_ROUNDS:], []
+    if 2 * sum(bool(each.unfilled) for each in judged) > len(judged):  # Rows may expire just after a round's refill.
+        findings.append("in most rounds, a table was not filled")
+    if (compactions := judged[-1].compactions - judged[0].compactions) < COMPACTIONS_MIN:
         findings.append(f"only {compactions} compactions")
-    for member, used in zip(cluster.members.values(), zip(*rounds[WARM_UP_ROUNDS:], strict=True), strict=True):
+    for member, used in zip(
+        cluster.members.values(), zip(*(each.used_mib for each in judged), strict=True), strict=True
+    ):
         if (growth := max(used[len(used) // 2 :]) - max(used[: len(used) // 2])) > GROWTH_MIB_MAX:
             findings.append(f"member {member.id} grew by {growth:.1f} MiB")
         if "resource_short" in member.log_text():
@@ -161,57 +64,84 @@ def judge(cluster: Cluster, rounds: list[list[float]], shares: dict[str, float],
     return findings
 
 
-async def measure(cluster: Cluster, limit_mib: int, round_count: int) -> list[str]:
+async def fill(
+    member: Member, issuer: Issuer, limit_mib: int, round_count: int, report: Callable[[Levels], Awaitable[None]]
+) -> None:
+    """Run the rounds, and report the levels after each."""
+    async with contextlib.AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        broker = await enter(sybline.connect(member.address, username=ADMIN, password=ADMIN_PASSWORD))
+        load, queues = messages.Messages(member, broker), declarations.Declarations(member, broker)
+        guests = visitors.Visitors(await enter(Client(member.address)), broker, issuer)
+        await load.declare()
+        await guests.declare()
+        await residents.move_in(member, broker, stack)
+        tasks = await enter(asyncio.TaskGroup())
+        for queue in messages.CONSUMED:
+            stack.callback(tasks.create_task(load.consume(queue)).cancel)
+        for number in range(round_count):
+            async with asyncio.timeout(STEP_S):
+                await queues.run_round(declarations.CACHED_MAX // (16 if number else 1))
+                producers = limits.PRODUCERS_MAX // (4 if number else 1)
+                await load.run_round(producers, SINGLES_PER_MIB * min(limit_mib, FULL_LIMIT_MIB))
+                await guests.top_up(await probe.read_levels(member))
+                levels = await probe.read_levels(member, after_filling=True)
+                await guests.send_wrong_passwords()
+            await report(levels)
+
+
+async def measure(cluster: Cluster, issuer: Issuer, limit_mib: int, round_count: int) -> list[str]:
     """Print a row for each round, and return the findings."""
     leader = await cluster.start_and_wait()
     members = cluster.members.values()
     print(f"Member {leader} leads.\n")
-    print(
-        "| round | checkpoints | rewritten files | "
-        + " | ".join(f"member {each.id}, MiB (peak)" for each in members)
-        + " |"
-    )
-    print("| --- " * (3 + len(members)) + "|", flush=True)
-    connecting = sybline.connect(cluster[leader].address, username=ADMIN, password=ADMIN_PASSWORD)
-    async with connecting as broker, asyncio.TaskGroup() as tasks:
-        await (load := Load(cluster[leader], broker)).declare()
-        consumers = [tasks.create_task(load.consume(each)) for each in (*JOB_QUEUES, "bulk", "events")]
-        rounds, peaks_mib = [], dict[int, float]()
-        watching = tasks.create_task(watch_peaks(cluster, peaks_mib))
-        for number in range(round_count):
-            async with asyncio.timeout(STEP_S):
-                producers = limits.PRODUCERS_MAX // (4 if number else 1)
-                await load.run_round(producers, SINGLES_PER_MIB * min(limit_mib, FULL_LIMIT_MIB))
-                shares, metrics = await load.fill_other_caches(), await cluster.metrics(leader)
-            rounds.append([measure_mib(each) for each in members])
-            checkpoints, rewrites = metrics["sybline_checkpoint_seconds_count"], metrics["sybline_log_rewrites_total"]
-            cells = " | ".join(
-                f"{now:.1f} ({peak:.0f})" for now, peak in zip(rounds[-1], peaks_mib.values(), strict=True)
-            )
-            print(f"| {number + 1} | {checkpoints:.0f} | {rewrites:.0f} | {cells} |", flush=True)
-        for each in (*consumers, watching):
-            each.cancel()
-    return judge(cluster, rounds, shares, int(min(checkpoints, rewrites)))
+    titles = ["round", "checkpoints", "rewritten files", *(f"member {each.id}, MiB (peak)" for each in members)]
+    print("|", " | ".join(titles), "| not filled |\n" + "| --- " * (len(titles) + 1) + "|", flush=True)
+    for member in members:  # The caches of followers would otherwise fill during the whole run.
+        await probe.read_levels(member, after_filling=True)
+    rounds, peaks_mib = list[Round](), dict[int, float]()
+    watching = asyncio.create_task(probe.watch_peaks(cluster, peaks_mib))
+
+    async def report(levels: Levels) -> None:
+        used_mib, unfilled = [probe.measure_mib(each) for each in members], list_unfilled(levels)
+        metrics = await cluster.metrics(leader)
+        counts = int(metrics["sybline_checkpoint_seconds_count"]), int(metrics["sybline_log_rewrites_total"])
+        rounds.append(Round(used_mib, unfilled, min(counts)))
+        cells = [f"{now:.1f} ({peak:.0f})" for now, peak in zip(used_mib, peaks_mib.values(), strict=True)]
+        print("|", " | ".join(map(str, (len(rounds), *counts, *cells, ", ".join(unfilled)))), "|", flush=True)
+
+    await fill(cluster[leader], issuer, limit_mib, round_count, report)
+    watching.cancel()
+    return judge(cluster, rounds)
+
+
+def start_redis(folder: Path, stack: contextlib.ExitStack) -> dict[str, str]:
+    """Start Redis, and return the members' settings for it."""
+    stack.callback((redis := RedisServer(folder)).stop)
+    store = {"SYBLINE_SESSIONS__STORE": "redis", "SYBLINE_SESSIONS__REALM": "plateau"}
+    return store | {"REDIS_IP": f"redis://127.0.0.1:{redis.start().port}"}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=int, default=256, help="of each member's memory, in MiB")
-    parser.add_argument("--rounds", type=int, default=14, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
+    parser.add_argument("--rounds", type=int, default=28, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
+    parser.add_argument("--redis", action="store_true", help="add sessions in Redis and their logouts; beyond 256 MiB")
     arguments = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        contextlib.ExitStack() as groups,
-        Cluster(Path(folder), settings=SETTINGS, amqp=True) as cluster,
-    ):
-        ways = {limit_memory(each, arguments.limit * limits.MIB, groups) for each in cluster.members.values()}
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        issuer = stack.enter_context(Issuer(folder / "issuer"))
+        logins = issuer.environment() | (start_redis(folder / "redis", stack) if arguments.redis else {})
+        groups = stack.enter_context(contextlib.ExitStack())  # They are removed after their members have ended.
+        cluster = stack.enter_context(Cluster(folder, settings=SETTINGS | logins, amqp=True, management=True))
+        ways = {probe.limit_memory(each, arguments.limit * limits.MIB, groups) for each in cluster.members.values()}
         print(f"A limit of {arguments.limit} MiB through {' or '.join(ways)}, with Python {sys.version.split()[0]}")
         try:
-            findings = asyncio.run(measure(cluster, arguments.limit, arguments.rounds))
+            findings = asyncio.run(measure(cluster, issuer, arguments.limit, arguments.rounds))
         except BaseException:  # The logs are deleted with the folder.
             print(cluster.log_tails())
             raise
-    print("\n" + ("\n".join(findings) or "All caches were full, the memory was flat, and no alarm was raised."))
+    print("\n" + ("\n".join(findings) or "All tables were filled, the memory was flat, and no alarm was raised."))
     return bool(findings)
 
 
