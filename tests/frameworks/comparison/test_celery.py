@@ -156,7 +156,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         layers=layers if case.version == NEWEST else [*layers, f"celery-{case.version}"],
         scheme=case.scheme,
         member=case.member,
-        with_release=IS_LONG or case in WITH_RELEASE,
+        with_release=(IS_LONG or case in WITH_RELEASE) and "header" not in packages,  # 0.10.0 fails under that tracer.
         packages=packages,
         settings=SETTINGS.get(case.pool, {}),
         defaults={"broker_heartbeat": heartbeat_s} if case.event in events.WITH_SHORT_HEARTBEATS else {},
