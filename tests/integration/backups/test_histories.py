@@ -240,7 +240,8 @@ async def test_pending_ack_of_the_original_api_misses_the_message_that_reuses_it
             await client.batch_ack("jobs", list(new))
 
 
-async def test_id_stays_when_the_state_version_of_a_restored_cluster_rises(tmp_path: Path) -> None:
+@pytest.mark.parametrize("event", ["restore", "recovery"])
+async def test_id_stays_when_the_state_version_rises_after_a_disaster(tmp_path: Path, event: str) -> None:
     async def has_marks() -> bool:
         found = await tenants.call(client, "", "FetchMessages", queue="ledger", stream={"start": "first"})
         return bool(found.cursor.count("-") == 3)
@@ -248,7 +249,7 @@ async def test_id_stays_when_the_state_version_of_a_restored_cluster_rises(tmp_p
     held = "SYBLINE_MEMBER__MAX_STATE_VERSION"
     with Cluster(tmp_path, members=1, settings={held: "10"}) as cluster:
         await cluster.start_and_wait()
-        await (disaster := Disaster(cluster, "restore")).save()
+        await (disaster := Disaster(cluster, event)).save()
         await disaster.strike()
         async with await logged_in(cluster[1].address) as client, sybline.connect(disaster.url) as broker:
             await broker.create_queue("ledger", queue_type="stream")

@@ -63,15 +63,20 @@ def read_accounts(saved: SavedState) -> Accounts:
 
 
 def verify_checkpoint_loads(saved: SavedState) -> None:
-    """Load a checkpoint into a throwaway state machine, to verify the pages that startup will read.
+    """Verify the pages that startup will read. It raises as `read_checkpoint_version` does."""
+    read_checkpoint_version(saved)
+
+
+def read_checkpoint_version(saved: SavedState) -> int:
+    """Load a checkpoint into a throwaway state machine, and return its state version.
 
     Raises:
         CorruptData: one of them is damaged.
         FailStop: a later version of Sybline has written the state.
     """
-    MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page).restore(
-        saved
-    )
+    state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page)
+    state.restore(saved)
+    return state.machine.version
 
 
 class MachineState(ReplicatedState):

@@ -12,11 +12,15 @@ from dataclasses import dataclass
 
 from msgspec import structs
 
+from sybline.errors import FailStop
 from sybline.membership import quorums
 from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, encode_configuration
-from sybline.replication.calls.machine_state import verify_checkpoint_loads
+from sybline.replication.calls.codec import is_command
+from sybline.replication.calls.machine_state import read_checkpoint_version, verify_checkpoint_loads
 from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
+from sybline.state_machine import versions
+from sybline.state_machine.commands import RaiseVersion
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
 from sybline.storage.journal import CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
@@ -155,7 +159,9 @@ def make_sole_voter(
             write_merged_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
         former_uid = chosen.configuration.cluster_uid or chosen.cluster_uid
-        origin = ClusterOrigin(former_uid, chosen.last_index, has_own_ids=True, is_merged=is_merged)
+        # Below that version, the ids of the messages would change when it begins.
+        has_own_ids = _has_state_version(journal, versions.HISTORY_MARKS)
+        origin = ClusterOrigin(former_uid, chosen.last_index, has_own_ids, is_merged)
         alone = structs.replace(_member_info_of(chosen), voter=True)
         configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1
@@ -164,6 +170,21 @@ def make_sole_voter(
         journal.sync()
         journal.lift_voting_restriction()
     return configuration
+
+
+def _has_state_version(journal: Journal, version: int) -> bool:
+    """Return whether a log leads to this state version or a later one."""
+    if (saved := journal.load_checkpoint()) is not None:
+        try:
+            if read_checkpoint_version(saved) >= version:
+                return True
+        except FailStop:  # A later release has written it.
+            return True
+        finally:
+            saved.close()
+    raises = [RaiseVersion(each) for each in range(version, versions.KNOWN + 1)]
+    entries = map(journal.read_stored_entry, range(journal.checkpoint_index + 1, journal.last + 1))
+    return any(is_command(entry.payload, each) for entry in entries if entry is not None for each in raises)
 
 
 def _member_info_of(survivor: Survivor) -> MemberInfo:
