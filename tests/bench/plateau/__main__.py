@@ -24,7 +24,7 @@ from tests.support.redis_server import RedisServer
 
 FULL_LIMIT_MIB: Final = 1_024  # From here on, every cache has its full size.
 SINGLES_PER_MIB: Final = 3  # Of the limit. Two rounds of entries with one message fill the caches of streams and scans.
-WARM_UP_ROUNDS: Final = 14  # They take about six minutes, after which the first rows have expired in every table.
+WARM_UP_ROUNDS: Final = 26  # In them, the first rows expire in every table, and the heap fragments.
 GROWTH_MIB_MAX: Final = 3
 COMPACTIONS_MIN: Final = 3
 FULL_SHARE: Final = 0.9  # The log tail evicts whole entries, of up to 8% of its size.
@@ -125,7 +125,7 @@ def start_redis(folder: Path, stack: contextlib.ExitStack) -> dict[str, str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=int, default=256, help="of each member's memory, in MiB")
-    parser.add_argument("--rounds", type=int, default=28, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
+    parser.add_argument("--rounds", type=int, default=50, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
     parser.add_argument("--redis", action="store_true", help="add sessions in Redis and their logouts; beyond 256 MiB")
     arguments = parser.parse_args()
     with contextlib.ExitStack() as stack:
