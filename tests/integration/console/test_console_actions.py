@@ -349,7 +349,7 @@ async def test_queue_is_created_with_options_and_shows_delivery_settings(page: P
         await broker.publish("jobs", b"later", delay=600)
         await expect(page.get_by_text("1 blocked, +1 scheduled")).to_be_visible()
         await page.goto("/queues?name=jobs")
-        delivery = page.get_by_label("Delivery")
+        delivery = page.get_by_label("Delivery", exact=True)  # The open dialog has a label with that word too.
         await expect(delivery).to_contain_text("Scheduled1Blocked1Overflowdrop_oldestMessage TTL90mMax priority5")
         for body, text in (
             ("second", r"blockedGroupann.*Expires.*Priority3Routing keyjobs"),

@@ -76,6 +76,9 @@ async def test_follower_with_a_full_disk_discards_purged_data_and_rejoins(tmp_pa
             cluster.start()  # A checkpoint may have taken the space of a write, which ends the member.
             return await waits(cluster, 3)
 
+        async def is_needed() -> bool:  # The leader counts a member as healthy for a while after its last response.
+            return "only 1 of 3 voters" in (await run_members(cluster[1].address, "may-stop", "2")).out
+
         async with sybline.connect(cluster[1].address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             for queue in (QUEUE, "kept"):
                 await broker.create_queue(queue)
@@ -83,7 +86,7 @@ async def test_follower_with_a_full_disk_discards_purged_data_and_rejoins(tmp_pa
             for _ in range(100):
                 await broker.publish(QUEUE, bytes(50_000))
             await wait_until(is_stuck, what="a member that waits for room", poll_s=0.2)
-            assert "only 1 of 3 voters" in (await run_members(cluster[1].address, "may-stop", "2")).out
+            await wait_until(is_needed, what="the leader counts the stuck member as unhealthy", poll_s=0.2)
             await broker.purge(QUEUE)
             for _ in range(15):  # The leader's next checkpoint finds the dead files.
                 await broker.publish(QUEUE, bytes(50_000))
