@@ -29,9 +29,11 @@ class PostgresServer:
         # PostgreSQL does not run as root, and no other user may enter the directories of pytest.
         self._directory = Path(tempfile.mkdtemp(prefix="sybline-postgres-"))
         self._options: dict[str, Any] = {"cwd": self._directory, "start_new_session": True}
+        self._as_user: list[str] = []
         if os.getuid() == 0:
             shutil.chown(self._directory, "nobody")
-            self._options["user"] = "nobody"
+            # Popen's own `user` needs a full fork, whose child can die in gRPC's fork handlers.
+            self._as_user = ["setpriv", "--reuid=nobody"]
 
     def __enter__(self) -> "PostgresServer":
         try:
@@ -46,11 +48,12 @@ class PostgresServer:
     def start(self) -> "PostgresServer":
         """Start it, and return when it takes queries."""
         create = [self._programs / "initdb", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "-N", "--no-locale"]
+        create = [*self._as_user, *create]
         created = subprocess.run(create, capture_output=True, timeout=HANG_S, check=False, **self._options)
         assert created.returncode == 0, created.stderr
         address, log = ["-h", "127.0.0.1", "-p", str(self.port)], self._directory / "log"
         with log.open("wb") as output:
-            serve = [self._programs / "postgres", "-D", "data", "-F", "-k", "", *address]
+            serve = [*self._as_user, self._programs / "postgres", "-D", "data", "-F", "-k", "", *address]
             self._process = subprocess.Popen(serve, stdout=output, stderr=output, **self._options)
         ends_s = time.monotonic() + HANG_S
         while subprocess.run([self._programs / "pg_isready", "-q", *address], check=False).returncode:
