@@ -9,6 +9,7 @@ from contextlib import ExitStack, asynccontextmanager
 
 import sybline
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import wall_clock_s
 
 APPLICATION = """
@@ -56,6 +57,8 @@ async def beside_cluster(directory, source, members=3, program=None):
         for each in cluster.members if program else ():
             cluster[each].program = program
         await cluster.start_and_wait()
+        if program:
+            await wait_for_common_version(cluster)
         async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             await broker.create_queue("celery", max_attempts=0)
             async with asyncio.TaskGroup() as tasks:

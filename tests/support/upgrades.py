@@ -29,6 +29,16 @@ async def replace_program(cluster: Cluster, member: int, release: Release) -> No
     await cluster.restart(member)
 
 
+async def wait_for_common_version(cluster: Cluster) -> None:
+    """Wait for the state version of a new cluster, which a release before 0.11.0 may raise after it is ready."""
+
+    async def risen() -> bool:
+        seen = await membership(cluster, 1)
+        return seen.state_version >= min(each.known_state_version for each in seen.members)
+
+    await wait_until(risen, what="the state version that all members support")
+
+
 async def wait_for_newest_version(cluster: Cluster) -> None:
     async def risen() -> bool:
         seen = await membership(cluster, 2)

@@ -26,6 +26,7 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.postgres_server import PostgresServer
 from tests.support.processes import Processes
 from tests.support.redis_server import RedisServer
+from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S
 
 QUEUES = ("default", "reports")
@@ -87,6 +88,8 @@ class Scene:
             add_settings_file(member)
             member.program = self._release.program if self._release else member.program
         await self.cluster.start_and_wait()
+        if self._release:
+            await wait_for_common_version(self.cluster)
         if {"partition", "slow-start"} & set(self.plan.faults):
             self.cluster.kill_all()
             self.cluster.route_through_proxies()

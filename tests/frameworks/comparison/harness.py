@@ -22,6 +22,7 @@ from tests.frameworks.comparison.differences import find_changes, find_unintende
 from tests.support import granted_users, releases
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.redis_server import RedisServer
+from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S, wait_until
 
 FORM = os.environ.get("COMPARISON_FORM") or "short"
@@ -226,6 +227,8 @@ async def _open_side(
         if member != CURRENT:
             cluster[1].program = releases.installed(member).program
         await cluster.start_and_wait()
+        if member != CURRENT:
+            await wait_for_common_version(cluster)
         redis = RedisServer(directory / "redis")
         stack.callback(redis.stop)
         redis.start()

@@ -13,6 +13,7 @@ from tests.support.admin_cli import SYBLINE, ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp, serving_jobs
 from tests.support.releases import EIGHTH, installed
+from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.parametrize("scheme", ["amqp", "sybline"])]
@@ -60,6 +61,7 @@ async def test_release_0_8_runs_the_tasks_without_a_history_and_rejects_times(tm
     with Cluster(tmp_path / "cluster", members=1, amqp=True) as cluster:
         cluster[1].program = (await asyncio.to_thread(installed, EIGHTH)).program
         await cluster.start_and_wait()
+        await wait_for_common_version(cluster)
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster[1].address}"
         async with sybline.connect(url) as broker:
 

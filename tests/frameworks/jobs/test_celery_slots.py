@@ -16,6 +16,7 @@ from tests.support import releases
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp, serving_jobs
+from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -146,6 +147,7 @@ class TestLongForms:
         with Cluster(tmp_path / "cluster", members=1, amqp=True) as cluster:
             current, cluster[1].program = cluster[1].program, releases.installed(releases.NINTH).program
             await cluster.start_and_wait()
+            await wait_for_common_version(cluster)
             with JobApp(tmp_path, "slots_app", url_of(cluster, scheme, 1)) as app:
                 write_setup(app, queues={"mail": {"rate_limit": "1/h", "rate_burst": 1}}, queue_order=["mail"])
                 await app.run("send('mail', 'mail', 'jobs')")

@@ -17,6 +17,7 @@ from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp
+from tests.support.upgrades import wait_for_common_version
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -110,6 +111,8 @@ async def working(
         if release:
             cluster[1].program = (await asyncio.to_thread(releases.installed, release)).program
         await cluster.start_and_wait()
+        if release:
+            await wait_for_common_version(cluster)
         login = f"{ADMIN}:{quote(ADMIN_PASSWORD)}"
         ports = [urlsplit(cluster.amqp_url(each + 1)).port for each in range(members)]
         async with (

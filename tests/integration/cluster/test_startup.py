@@ -5,15 +5,18 @@ import contextlib
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from sybline.state_machine import versions
 from tests.support.client import Client, logged_in
 from tests.support.cluster import SYBLINE, Cluster
 from tests.support.connections import dialled
 from tests.support.ports import free_port
+from tests.support.upgrades import membership
 from tests.support.waiting import HANG_S, wait_until
 
 pytestmark = pytest.mark.integration
@@ -151,3 +154,25 @@ async def _handshakes_refused(cluster: Cluster) -> float:
 
 async def _more_are_refused(cluster: Cluster, before: float) -> bool:
     return await _handshakes_refused(cluster) > before
+
+
+# As on a busy machine, the leader's first check of the versions comes later than a password hash would end.
+LATE_CHECK = """#!{python}
+import functools, runpy
+from sybline.replication.calls.state_version import StateVersion
+
+check, first_call_s = StateVersion.upgrade_target, functools.cache(lambda self: self._clock.monotonic_s())
+StateVersion.upgrade_target = lambda self, now_s: check(self, now_s) if now_s > first_call_s(self) + 3 else None
+runpy.run_module("sybline", run_name="__main__")
+"""
+
+
+async def test_new_cluster_is_ready_only_with_the_newest_state_version(
+    own_cluster: Callable[..., Cluster], tmp_path: Path
+) -> None:
+    cluster = own_cluster(members=1)
+    cluster[1].program = program = tmp_path / "late"
+    program.write_text(LATE_CHECK.format(python=sys.executable))
+    program.chmod(0o755)
+    await cluster.start_and_wait()
+    assert (await membership(cluster, 1)).state_version == versions.KNOWN

@@ -164,8 +164,7 @@ class MemberProcess:
         """
         while reason := self.ready():
             self._unreadiness.log_if_due(reason)
-            status = self._member.status()
-            if status.role == "leader" and status.ready and not self._member.machine.is_bootstrapped:
+            if self._administrator.is_due():
                 await self._administrator.create()
             await asyncio.sleep(BOOTSTRAP_POLL_S)
         self._check_pepper()

@@ -43,9 +43,7 @@ class StateVersion:
         self.next_check_s = now_s + CHECK_INTERVAL_S
         if effective >= versions.KNOWN:
             return None
-        view = self._membership()
-        common = min((member.known_state_version for member in view.members), default=0)
-        common = min(common, view.max_state_version or common)
+        common = find_common_version(self._membership())
         return common if common > effective else None
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:
@@ -66,6 +64,12 @@ class StateVersion:
                     _describe_outdated_members(behind) or "the leader has not raised the state version yet"
                 )
             await asyncio.sleep(_WAIT_POLL_S)
+
+
+def find_common_version(view: Membership) -> int:
+    """Return the newest state version that all members support and the settings allow, or 0 if one is disconnected."""
+    common = min((member.known_state_version for member in view.members), default=0)
+    return min(common, view.max_state_version or common)
 
 
 def upgrade_blocker(view: Membership) -> str:
