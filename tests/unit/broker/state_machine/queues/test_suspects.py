@@ -110,6 +110,21 @@ def test_acks_raise_the_limit_of_suspects_until_the_next_loss_also_across_a_rest
     assert flush_batches(log, 30)[:3] == [1, 10, 30]
 
 
+@pytest.mark.parametrize("prefetch", [2, 10, 19])
+def test_poison_kills_at_most_three_workers_before_its_attempt_counts_although_acks_raise_the_limit(prefetch):
+    for place in range(prefetch):
+        log = Script(versions.KNOWN)
+        log.queue("q", attempts=1, dlq=True)
+        poison, worker, deaths = log.publish("q", 2 * prefetch)[place], start(log), 0
+        while held := fill(log, worker, prefetch):
+            if poison in held:
+                log.do(c.CloseSession(worker, is_broken=True))
+                worker, deaths = start(log), deaths + 1
+            else:
+                log.settle(worker, "q", held)
+        assert (log.ids("q-dlq"), deaths <= 3 + 1) == ([poison], True), (place, deaths)
+
+
 def isolate(log, **marks):
     """Publish a job, and let it lose three workers that each have another job too. It must then run alone."""
     log.queue("other", dlq=True)
