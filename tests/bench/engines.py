@@ -15,6 +15,7 @@ import sybline
 from tests.bench.own_cluster import START_S_MAX, OwnCluster
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.engines import engine_settings
 from tests.support.processes import cpu_s
 
 ENGINES: Final = ("nghttp2", "grpcio")
@@ -67,10 +68,11 @@ async def engines(own: OwnCluster) -> None:
     own.report.table("load", *ENGINES, "ratio", "its range")
     with ExitStack() as stack:
         clusters = [
-            stack.enter_context(Cluster(own.directory / each, members=1, settings={"SYBLINE_GRPC__ENGINE": each}))
+            stack.enter_context(Cluster(own.directory / each, members=1, settings=engine_settings(each)))
             for each in ENGINES
         ]
         await asyncio.gather(*(each.start_and_wait(START_S_MAX) for each in clusters))
+        assert "grpc_relay_disabled" not in clusters[1][1].log_text(), "raise the hard limit of open files"
         for name, (load, messages) in LOADS.items():
             count = round(messages * own.scale)
             pairs = [[await measure_us(each, load, count) for each in clusters] for _ in range(1 + ROUNDS)][1:]

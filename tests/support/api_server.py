@@ -6,6 +6,8 @@ import gc
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
+from typing import Any
+from unittest import mock
 
 from sybline import limits
 from sybline.api.server import ApiServer
@@ -27,7 +29,7 @@ from sybline.util.memory_budget import MemoryBudget
 from sybline.util.memory_room import MemoryRoom
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import ENGINE
+from tests.support.engines import DIRECT, ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_log import MemoryLog
 from tests.support.ports import free_port
@@ -62,6 +64,23 @@ class CountedCalls:
 
     def login_failed(self) -> None:
         self.failed_logins += 1
+
+
+def build_server(
+    api_context: ApiContext,
+    *,
+    engine: str = ENGINE,
+    host: str = "127.0.0.1",
+    port: int = 0,
+    reflection: bool = False,
+    **more: Any,
+) -> ApiServer:
+    """Return a server that has just enough open files for grpcio's relays, or with DIRECT one too few."""
+    connections = limits.CLIENT_CONNECTIONS_MAX
+    files = limits.OWN_OPEN_FILES_MAX + 3 * connections - (engine == DIRECT)
+    more |= {"engine": engine.removesuffix("-direct"), "max_connections": connections}
+    with mock.patch("sybline.api.server.open_files_max", return_value=files):
+        return ApiServer(api_context, host=host, port=port, reflection=reflection, **more)
 
 
 class Api:
@@ -126,9 +145,8 @@ class Api:
         )
         self.admin = Caller(ADMIN, consumer_named("admin of the test"))
         self.ended_because: list[str] = []  # a member would have ended its process
-        self.server = ApiServer(
+        self.server = build_server(
             self.api_context,
-            host="127.0.0.1",
             port=port or free_port(),  # one that no other program gets after this one has closed it
             reflection=reflection,
             credentials=credentials,

@@ -24,7 +24,7 @@ import grpc
 from sybline.addresses import format_amqp_url
 from sybline.v1 import mq_pb2, mq_pb2_grpc
 from tests.support.channels import Trust, open_channel
-from tests.support.engines import ENGINE
+from tests.support.engines import ENGINE, engine_settings
 from tests.support.partition import PeerNetwork
 from tests.support.ports import free_port
 from tests.support.preloaded import PROGRAM, SMALL_FILES, Forked, Starter
@@ -111,7 +111,7 @@ class Member:
         self.log_file.flush()
         environment = {**_clean_environment(), **self.environment}
         if ENGINE != "auto" and self.program == SYBLINE:  # Earlier releases reject the setting.
-            environment.setdefault("SYBLINE_GRPC__ENGINE", ENGINE)
+            environment = engine_settings(ENGINE) | environment
         if Member.starters is not None and self.program == PROGRAM:
             shared = {name: environment.get(name, "") for name in ("LD_PRELOAD", SMALL_FILES)}
             log, key = self.log_file.name, str(shared)

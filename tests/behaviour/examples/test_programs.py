@@ -26,7 +26,7 @@ from tests.behaviour.examples.lossy_member import CONSUME, lossy_member
 from tests.support import needs
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster, Member
-from tests.support.engines import require_nghttp2
+from tests.support.engines import engine_settings, require_nghttp2
 from tests.support.ports import free_port
 from tests.support.releases import TENTH
 from tests.support.repository import ROOT
@@ -275,7 +275,7 @@ async def test_node_example_of_release_0_10_runs_a_long_job_once_and_then_reconn
     subprocess.run(["tar", "-x"], cwd=tmp_path, input=files.stdout, check=True)
     (directory / "node_modules").symlink_to(example.directory / "node_modules")
     (directory / "worker.js").write_text(RELEASED_WORKER)
-    settings = {"SYBLINE_GRPC__CONNECTION_AGE_S": "3", "SYBLINE_GRPC__ENGINE": engine}
+    settings = {"SYBLINE_GRPC__CONNECTION_AGE_S": "3", **engine_settings(engine)}
     with Cluster(tmp_path / "cluster", members=1, settings=settings) as cluster:
         await cluster.start_and_wait()
         async with await logged_in(cluster[1].address) as root:

@@ -15,7 +15,7 @@ from tests.support import releases
 from tests.support.channels import Trust
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
-from tests.support.engines import ENGINE
+from tests.support.engines import ENGINE, engine_settings
 
 QUEUE_SIZE = 2_000_000_000
 
@@ -37,7 +37,7 @@ class SyblineMembers:
 
     async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
         self._tls = tls
-        settings = {} if self._commit else {"SYBLINE_GRPC__ENGINE": ENGINE}
+        settings = {} if self._commit else engine_settings(ENGINE)
         if library := os.environ.get("LD_PRELOAD"):  # Members get no other variable of this process.
             settings["LD_PRELOAD"] = library
         if tls is not None:

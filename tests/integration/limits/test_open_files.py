@@ -14,6 +14,7 @@ import pytest
 from sybline import limits
 from tests.integration.storage.stored_member import FAIL_STOP_STATUS, START_STATUS, MemberEnded, require_clear
 from tests.support import cluster as cluster_support
+from tests.support import raw_http2 as h2
 from tests.support.client import Client, logged_in
 from tests.support.cluster import Cluster
 from tests.support.waiting import HANG_S, wait_for, wait_until
@@ -92,6 +93,34 @@ async def test_client_connections_cannot_exhaust_descriptors_for_storage_and_pee
                 connection.close()
             await wait_until(lambda: can_log_in(cluster[leader].address), what="room for a new client")
             assert await client.drain(QUEUE) == taken
+
+
+@pytest.mark.parametrize(("wanted", "accepted"), [(20_000, 60), (21, 21), (20, 20)])
+async def test_grpcio_relays_only_if_that_costs_no_connection(
+    tmp_path: Path,
+    allow_open_files: Callable[[int], None],
+    flood: Callable[[int, int], list[socket.socket]],
+    wanted: int,
+    accepted: int,
+) -> None:
+    """REST takes 20 of the 80 files. Release 0.10.0 accepts a connection for each of the others."""
+    allow_open_files(limits.OWN_OPEN_FILES_MAX + CONNECTIONS)
+    settings = {"SYBLINE_GRPC__ENGINE": "grpcio", "SYBLINE_GRPC__MAX_CONNECTIONS": str(wanted)}
+    with Cluster(tmp_path / "members", members=1, settings=settings) as cluster:
+        cluster[1].start()  # A probe of its readiness would take a connection.
+        await wait_for(lambda: "member_started" in cluster[1].log_text(), what="the start")
+        assert sum(map(is_served, flood(cluster[1].grpc_port, CONNECTIONS))) == accepted
+        warnings = [line for line in cluster[1].log_text().splitlines() if "grpc_relay_disabled" in line]
+    advice = f"(ulimit -Hn) to {512 + 2_000 + 3 * wanted}, or lower grpc.max_connections to 20"
+    assert [advice in each for each in warnings] == ([True] if wanted > 20 else [])
+
+
+def is_served(connection: socket.socket) -> bool:
+    try:
+        connection.sendall(h2.PREFACE + h2.settings())
+        return bool(connection.recv(1))
+    except ConnectionError:
+        return False
 
 
 async def can_log_in(address: str) -> bool:

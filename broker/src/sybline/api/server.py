@@ -11,6 +11,7 @@ from sybline.addresses import join_address
 from sybline.api.admin.backups import BACKUPS_SERVICE_NAME, BackupsService
 from sybline.api.admin.service import ADMIN_SERVICE_NAMES, build_admin_services
 from sybline.api.dispatch import Dispatcher
+from sybline.api.engines.grpcio_relayed import FILES_PER_RELAY
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.selection import EngineName, select_engine
 from sybline.api.health import HealthService
@@ -50,6 +51,7 @@ class ApiServer:
         connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
         engine: EngineName = "auto",
         credentials: GrpcCredentials | None = None,
+        max_connections: int = limits.CLIENT_CONNECTIONS_MAX,
         reserved_files: int = 0,
         die: Die = end_process,
     ) -> None:
@@ -63,6 +65,7 @@ class ApiServer:
             connection_age_s: The maximum age of a connection.
             engine: The setting `grpc.engine`.
             credentials: The TLS credentials, or None for plaintext.
+            max_connections: The setting `grpc.max_connections`.
             reserved_files: File descriptors to leave for the clients of other listeners.
             die: Called if the engine stops by itself. grpcio does that without raising an error.
 
@@ -74,10 +77,13 @@ class ApiServer:
         self._reflection = reflection
         self._connection_age_s = connection_age_s
         self._credentials = credentials
-        self._reserved_files = reserved_files
+        # Storage and peers must keep enough file descriptors.
+        files_left = open_files_max() - limits.OWN_OPEN_FILES_MAX - reserved_files
+        self._connections_max = min(max_connections, files_left)
+        self.relays_max = files_left // FILES_PER_RELAY
         self.port = port  # The actual port after `start`.
         self._health = HealthService(*_SERVICES)
-        self.engine, self.fallback_reason = select_engine(engine)
+        self.engine, self.fallback_reason = select_engine(engine, may_relay=max_connections <= self.relays_max)
         self._is_listening = False
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die
@@ -145,8 +151,6 @@ class ApiServer:
             self._dispatcher,
             self._connection_age_s,
         )
-        # Storage and peers must keep enough file descriptors.
-        files_left = open_files_max() - limits.OWN_OPEN_FILES_MAX - self._reserved_files
         return Listener(
             host=self._host,
             port=self.port,
@@ -161,7 +165,7 @@ class ApiServer:
             open_services=self._build_unauthenticated_services(),
             request_bytes_max=api_context.read_bytes_max,
             unread_bytes=api_context.in_flight.budget.rpc_receive_window_bytes,
-            connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left // self.engine.files_per_connection),
+            connections_max=self._connections_max,
             room=api_context.room,
             connection_age_s=age_s,
             # A stream that has just started must reach its own maximum age, and its messages may then be processed for

@@ -14,6 +14,7 @@ import structlog
 from sybline import limits
 from sybline.api.server import ApiServer
 from sybline.app.amqp_listener import amqp_connection_limit, build_amqp_server
+from sybline.app.grpc_listener import log_grpc_engine
 from sybline.app.http_listeners import HttpListeners, count_rest_ports, rest_connection_limit
 from sybline.app.readiness import why_not_ready
 from sybline.auth.passwords import PasswordHasher
@@ -144,8 +145,7 @@ class MemberProcess:
             ]
             await self._api.start()
             undo.pop_all()
-        because = {"because": self._api.fallback_reason} if self._api.fallback_reason else {}
-        log.info("grpc_engine", engine=self._api.engine.name, version=self._api.engine.version, **because)
+        log_grpc_engine(self._settings, self._api)
         self._is_started = True
         self._http.rest.requests.open()
         if self._amqp is not None:
@@ -402,6 +402,7 @@ class MemberProcess:
             credentials=None
             if self._tls is None
             else self._tls.grpc_credentials(is_login=settings.tls.client_login != "none"),
+            max_connections=settings.grpc.max_connections,
             reserved_files=self._rest_capacity * count_rest_ports(settings) + self._amqp_capacity,
         )
 

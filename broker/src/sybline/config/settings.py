@@ -451,6 +451,11 @@ class GrpcSection(Section):
         description="The server that handles HTTP/2. `nghttp2` is faster and needs the system's libnghttp2; `grpcio` "
         "runs everywhere. `auto` takes `nghttp2` if the library loads and has the fixes of version 1.61.",
     )
+    max_connections: values.GrpcConnections = Field(
+        default=limits.CLIENT_CONNECTIONS_MAX,
+        description="Maximum open gRPC connections of this member. `grpcio` uses its relay only if three open files "
+        "are left for each.",
+    )
     reflection: values.Flag = Field(default=True, description="Enable gRPC server reflection.")
     connection_age_s: values.ConnectionAge = Field(
         default=limits.CONNECTION_AGE_S_DEFAULT,

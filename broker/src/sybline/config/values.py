@@ -205,6 +205,11 @@ RestConnections: TypeAlias = Annotated[
     Field(ge=1, le=limits.REST_CONNECTIONS_MAX),
     AllowedValues(f"a whole number from 1 to {limits.REST_CONNECTIONS_MAX}"),
 ]
+GrpcConnections: TypeAlias = Annotated[
+    int,
+    Field(ge=1, le=limits.CLIENT_CONNECTIONS_MAX),
+    AllowedValues(f"a whole number from 1 to {limits.CLIENT_CONNECTIONS_MAX}"),
+]
 AmqpConnections: TypeAlias = Annotated[
     int,
     Field(ge=1, le=limits.AMQP_CONNECTIONS_MAX),

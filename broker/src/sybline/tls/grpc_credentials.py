@@ -4,6 +4,8 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+import grpc
+
 from sybline.tls.files import Pem
 from sybline.tls.material import TlsRequirements, build_listening_context
 
@@ -25,7 +27,23 @@ class GrpcCredentials:
         self._ciphers = _HTTP2_CIPHERS
         self._built: tuple[Pem, ssl.SSLContext] | None = None
 
-    def for_grpcio(self) -> "GrpcCredentials":
+    def for_grpcio(self) -> grpc.ServerCredentials:
+        """Return the credentials for grpcio's own TLS, which either requires a certificate or requests none."""
+        given = self._current()
+
+        def fetch_rotated_certificate() -> grpc.ServerCertificateConfiguration | None:
+            """Return the new configuration after a reload, else None. gRPC calls this serially from its threads."""
+            nonlocal given
+            previous, given = given, self._current()
+            return None if given is previous else _grpc_certificate_config(given)
+
+        return grpc.dynamic_ssl_server_credentials(
+            _grpc_certificate_config(given),
+            fetch_rotated_certificate,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
+            require_client_authentication=self._requires_certificate,
+        )
+
+    def for_relay(self) -> "GrpcCredentials":
         """Return credentials that, like grpcio's own, request no optional certificate and accept RSA of 1,024 bits."""
         own = GrpcCredentials(self._current, require_client_certificate=self._requires_certificate)
         own._ciphers += ":@SECLEVEL=1"  # Level 0 would also accept signatures with MD5.
@@ -45,3 +63,7 @@ class GrpcCredentials:
             context.set_ciphers(self._ciphers)
             self._built = pem, context
         return self._built[1]
+
+
+def _grpc_certificate_config(pem: Pem) -> grpc.ServerCertificateConfiguration:
+    return grpc.ssl_server_certificate_configuration([(pem.key, pem.certificate)], root_certificates=pem.trusted)

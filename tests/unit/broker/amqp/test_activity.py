@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from sybline.api.server import ApiServer
 from sybline.client.access import Access
 from sybline.client.connection import Connection
 from sybline.client.errors import BrokerError
@@ -22,8 +21,8 @@ from sybline.delivery.polls import RecentPolls
 from sybline.service import activity
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, vhosts_pb2
 from tests.support.amqp import Amqp, Channel
+from tests.support.api_server import build_server
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import wait_for
 
@@ -38,7 +37,7 @@ class Cluster:
         api_context = replace(api.api_context, log=log, polls=RecentPolls(api.clock))
         self.api, self.log = api, log
         self.leader = api.server
-        self.follower = ApiServer(api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+        self.follower = build_server(api_context)
 
     async def call(self, method: str, request: Any, *, vhost: str = "", user: str = ADMIN) -> Any:
         """Call the follower."""

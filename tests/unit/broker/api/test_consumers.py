@@ -7,7 +7,6 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from sybline.api.server import ApiServer
 from sybline.delivery import consumer_reports
 from sybline.delivery.consumer import LEASE_MS
 from sybline.delivery.consumer_reports import (
@@ -24,10 +23,9 @@ from sybline.state_machine.commands import Caller, Renew
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2
 from sybline.v1.queues_pb2_grpc import QueuesStub
-from tests.support.api_server import Api
+from tests.support.api_server import Api, build_server
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.streams import receive, stream
 from tests.support.waiting import HANG_S, wait_until
@@ -46,13 +44,7 @@ async def at_follower(api: Api) -> AsyncIterator[Client]:
     log = copy.copy(api.log)
     log.propose, log.leaders_answer = api.log.propose, lambda note: api.polls.on_note(note)
     log.status = lambda: replace(api.log.status(), member=2, role="follower")
-    server = ApiServer(
-        replace(api.api_context, log=log, polls=RecentPolls(api.clock)),
-        host="127.0.0.1",
-        port=0,
-        reflection=False,
-        engine=ENGINE,
-    )
+    server = build_server(replace(api.api_context, log=log, polls=RecentPolls(api.clock)))
     await server.start()
     client = await logged_in(f"127.0.0.1:{server.port}", ADMIN, ADMIN_PASSWORD)
     yield client

@@ -14,13 +14,12 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from sybline import limits
-from sybline.api.engines import grpcio
-from sybline.api.server import ApiServer
+from sybline.api.engines.grpcio_direct import build_port_options
 from sybline.state_machine.commands import Enqueue
-from tests.support.api_server import Api, serving_api
-from tests.support.client import FAILED, Client, outcome_of
+from tests.support.api_server import Api, build_server, serving_api
+from tests.support.client import Client
 from tests.support.cluster import CHANNEL_OPTIONS
-from tests.support.engines import ENGINE
+from tests.support.engines import DIRECT
 from tests.support.raw_grpc import raw_unary
 from tests.support.waiting import HANG_S, wait_for
 
@@ -52,18 +51,9 @@ async def reflected(channel: grpc.aio.Channel) -> list[str]:
 
 
 # --- listening ---
-async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
-    taken = ApiServer(api.api_context, host="127.0.0.1", port=api.server.port, reflection=False, engine=ENGINE)
-    with pytest.raises(OSError, match=f"127.0.0.1:{api.server.port}"):
-        await taken.start()
-    await taken.drain(0.0)
-    gc.collect()
-    await asyncio.sleep(0)
-
-
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
 async def test_server_listens_only_on_the_configured_host(api: Api, host: str) -> None:
-    server = ApiServer(api.api_context, host=host, port=0, reflection=False, engine=ENGINE)
+    server = build_server(api.api_context, host=host)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):
         has_all_addresses = _is_in_use("127.0.0.2", server.port)
@@ -84,7 +74,7 @@ def _is_in_use(host: str, port: int) -> bool:
 async def test_all_server_options_are_valid_grpc_options(api: Api) -> None:
     """gRPC silently ignores unknown options."""
     library = Path(cygrpc.__file__).read_bytes()
-    options = grpcio.build_server_options(api.server.build_listener())
+    options = build_port_options(api.server.build_listener())
     unknown = [name for name in options if name.encode() + b"\0" not in library]
     assert unknown == []
 
@@ -169,9 +159,10 @@ async def test_reflection_can_be_switched_off() -> None:
 
 
 # --- the end ---
-async def test_listener_failure_stops_the_member() -> None:
+@pytest.mark.parametrize("engine", ["grpcio", DIRECT])
+async def test_listener_failure_stops_the_member(engine: str) -> None:
     """Otherwise the process would report itself healthy with its port closed."""
-    async with serving_api(engine="grpcio") as api:
+    async with serving_api(engine=engine) as api:
         await api.server.engine._server.stop(None)
         await wait_for(lambda: api.ended_because, what="the end")
         assert api.ended_because == ["client API ended"]
@@ -196,37 +187,8 @@ async def test_a_drain_lets_calls_in_flight_finish_and_takes_no_new_ones(api: Ap
         await draining
 
 
-@pytest.mark.slow
-async def test_no_call_is_cancelled_by_a_drain(api: Api) -> None:
-    """Clients that call continuously get their responses, and then find the port closed."""
-
-    async def call_until_refused() -> str:
-        async with Client(api.address) as client:
-            while True:
-                try:
-                    await client.is_leader()
-                except grpc.aio.AioRpcError as error:
-                    return outcome_of(error)
-
-    callers = [asyncio.ensure_future(call_until_refused()) for _ in range(50)]
-    await wait_for(lambda: api.metrics.handled["/MQ.MQEndpoints/IsLeaderNode", "OK"] > 500, what="busy clients")
-    await api.server.drain(HANG_S)
-    assert set(await asyncio.gather(*callers)) == {FAILED}
-
-
-async def test_drain_ends_at_the_grace_period_despite_hanging_calls(api: Api, client: Client) -> None:
-    await client.create_queue("q")
-    api.log.released.clear()
-    hanging = asyncio.ensure_future(client.publish("q", b"a"))
-    await wait_for(lambda: isinstance(api.log.proposed[-1], Enqueue), what="the call")
-    async with asyncio.timeout(60):
-        await api.server.drain(0.2)
-    with pytest.raises(grpc.aio.AioRpcError):
-        await hanging
-
-
 async def test_a_server_that_never_started_drains_at_once(api: Api) -> None:
-    server = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    server = build_server(api.api_context)
     async with asyncio.timeout(0):  # It fails at the first wait, however slow the machine is.
         await server.drain(10.0)
 

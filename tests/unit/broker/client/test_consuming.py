@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 import sybline
-from sybline.api.server import ApiServer
 from sybline.client import consumer, subscription
 from sybline.client import message as message_module
 from sybline.client.access import Access
@@ -18,8 +17,7 @@ from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX
 from sybline.delivery.consumer import LEASE_MS
 from sybline.state_machine.commands import Caller, CloseSession, DeleteQueue, OpenSession
 from sybline.testing.member import USER, MemoryMember
-from tests.support.api_server import Api
-from tests.support.engines import ENGINE
+from tests.support.api_server import Api, build_server
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
@@ -326,7 +324,7 @@ async def test_consumer_reconnects_on_member_shutdown_even_without_server_suppor
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
-    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    other = build_server(api.api_context)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

@@ -10,13 +10,11 @@ import pytest
 from h2.settings import SettingCodes
 
 import sybline
-from sybline.api.server import ApiServer
 from sybline.client.access import Access
 from sybline.client.http2 import Http2Channel
 from sybline.v1.accounts_pb2 import WhoAmIRequest
-from tests.support.api_server import Api
+from tests.support.api_server import Api, build_server
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import ENGINE
 from tests.support.python_client import WAIT_S, total
 from tests.support.waiting import wait_for
 
@@ -49,7 +47,7 @@ async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(ap
 
 
 async def test_unacked_message_can_still_be_acked_after_the_connection_reaches_its_maximum_age(api: Api) -> None:
-    aging = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE, connection_age_s=0.3)
+    aging = build_server(api.api_context, connection_age_s=0.3)
     await aging.start()
     async with asyncio.timeout(2 * WAIT_S), connect(f"127.0.0.1:{aging.port}") as broker:
         await broker.create_queue("q")

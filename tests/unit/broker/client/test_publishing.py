@@ -12,14 +12,12 @@ import pytest
 import sybline
 from sybline import limits
 from sybline.api.messaging import publish as publish_stream
-from sybline.api.server import ApiServer
 from sybline.client import publisher
 from sybline.service.context import ApiContext
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import Api, build_server, serving_api
 from tests.support.cluster import ADMIN
-from tests.support.engines import ENGINE
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
@@ -191,7 +189,7 @@ async def test_callers_get_an_error_when_the_sender_task_dies(api: Api, broker: 
 
 async def test_publish_with_unknown_outcome_is_not_retryable(api: Api) -> None:
     """Its session ends before the confirm, and then the login fails."""
-    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    other = build_server(api.api_context)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

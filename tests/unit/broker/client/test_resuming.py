@@ -18,9 +18,8 @@ from sybline.state_machine.commands import OpenReader, PositionRange, Purge, Res
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.v1 import streams_pb2 as pb
 from sybline.v1.streams_pb2_grpc import StreamsStub
-from tests.support.api_server import Api
+from tests.support.api_server import Api, build_server
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import ENGINE
 from tests.support.python_client import WAIT_S, age_rpcs, connect, renew, total
 from tests.support.waiting import wait_for
 from tests.unit.broker.client.relay import Relay
@@ -29,7 +28,7 @@ from tests.unit.broker.client.relay import Relay
 @asynccontextmanager
 async def other_member(api: Api) -> AsyncIterator[tuple[ApiServer, sybline.Broker]]:
     """Yield a second member, and a client that connects to it first."""
-    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    other = build_server(api.api_context)
     await other.start()
     async with connect(api, f"127.0.0.1:{other.port}") as broker:
         broker._connection.members.current = 1
@@ -190,7 +189,7 @@ async def test_client_with_one_address_opens_a_new_connection_when_its_member_ha
 async def test_job_that_ends_during_a_long_outage_is_acked_afterwards(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    member = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    member = build_server(api.api_context)
     await member.start()
     access = Access((f"127.0.0.1:{member.port}",), ADMIN, ADMIN_PASSWORD)
     async with sybline.Broker(access, timeout=WAIT_S) as worker, worker.consume("jobs") as consumer:

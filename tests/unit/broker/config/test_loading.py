@@ -193,6 +193,7 @@ VALUES = {  # as written: as shown again
     "grpc.engine": ("grpcio", "grpcio"),
     "management.enabled": ("on", "true"),
     "listen.management_port": ("16672", "16672"),
+    "grpc.max_connections": ("50", "50"),
     "grpc.reflection": ("no", "false"),
     "grpc.connection_age_s": ("60", "60"),
     "grpc.drain_s": ("120", "120"),

@@ -15,6 +15,7 @@ from sybline.tls.files import TlsFiles
 from tests.support.certificates import IDENTITY, Authority, Pair, client_context, write_material
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.engines import DIRECT, engine_settings
 
 pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
@@ -26,6 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.integration]
         ("nghttp2", "optional", "common_name"),
         ("grpcio", "optional", "common_name"),
         ("grpcio", "required", "common_name"),
+        (DIRECT, "required", "common_name"),
     ],
 )
 async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
@@ -41,7 +43,7 @@ async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
         "client_auth": client_auth,
         "client_login": name_from,
     }
-    settings = {f"SYBLINE_TLS__{key.upper()}": value for key, value in tls.items()} | {"SYBLINE_GRPC__ENGINE": engine}
+    settings = {f"SYBLINE_TLS__{key.upper()}": value for key, value in tls.items()} | engine_settings(engine)
     monkeypatch.delenv("SYB_PASSWORD", raising=False)
 
     def by_amqp(pair: Pair) -> bool:

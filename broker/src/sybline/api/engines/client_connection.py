@@ -1,4 +1,4 @@
-"""What a connection has in both engines: its socket, its timers, and its maximum age (ADR-0076)."""
+"""What a connection has with nghttp2 and with a relay: its socket, its timers, and its maximum age (ADR-0076)."""
 
 import asyncio
 import random

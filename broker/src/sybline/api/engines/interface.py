@@ -56,10 +56,6 @@ class GrpcEngine(Protocol):
     def version(self) -> str:
         """Return the version of the underlying library, grpcio or libnghttp2."""
 
-    @property
-    def files_per_connection(self) -> int:
-        """Return how many file descriptors a client connection takes."""
-
     async def start(self, listener: Listener) -> int:
         """Start serving, and return the port.
 

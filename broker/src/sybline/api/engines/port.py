@@ -1,4 +1,4 @@
-"""The client port of both engines: it accepts connections up to their limit, and drains them."""
+"""The client port of nghttp2 and of the relays: it accepts connections up to their limit, and drains them."""
 
 import asyncio
 import errno

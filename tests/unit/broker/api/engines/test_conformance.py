@@ -1,6 +1,7 @@
 """Both engines behave alike on the wire. Expected values are from gRPC's PROTOCOL-HTTP2.md and RFC 9113."""
 
 import asyncio
+import gc
 import gzip
 import ssl
 import zlib
@@ -11,14 +12,16 @@ import grpc
 import pytest
 
 from sybline import limits
+from sybline.api.engines import grpcio_direct
 from sybline.state_machine.commands import Enqueue
 from sybline.tls.files import Pem
 from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.v1 import mq_pb2
 from tests.support import raw_http2 as h2
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import Api, build_server, serving_api
 from tests.support.certificates import Authority, client_context, server_credentials, write_material
 from tests.support.client import Client
+from tests.support.engines import DIRECT
 from tests.support.raw_http2 import raw_client
 from tests.support.streams import frame
 from tests.support.tenants import add_tenant, add_vhost, call
@@ -36,7 +39,8 @@ MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
 @pytest.fixture
 async def api(engine: str) -> AsyncIterator[Api]:
     async with serving_api(engine=engine) as serving:
-        assert serving.server.engine.name == engine
+        assert serving.server.engine.name == engine.removesuffix("-direct")
+        assert isinstance(serving.server.engine, grpcio_direct.DirectGrpcioEngine) == (engine == DIRECT)
         yield serving
 
 
@@ -262,7 +266,7 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
             draining = asyncio.create_task(asyncio.sleep(0) if by_age else api.server.drain(HANG_S))
             await raw.until(lambda: raw.goaways and raw.pings)
             raw.send(h2.call(3, IS_LEADER) if by_age else b"", h2.ping(raw.pings[-1], is_ack=True))
-            if engine == "nghttp2":  # The relay of grpcio sends the final GOAWAY only when it closes.
+            if engine != "grpcio":  # The relay of grpcio sends the final GOAWAY only when it closes.
                 await raw.until(lambda: len(raw.goaways) == 2)
             raw.send(h2.data(1, h2.message(b"")))
             await raw.until_closed()
@@ -270,6 +274,54 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
     last = 3 if by_age else 1
     assert [(each.last_stream_id, each.error_code) for each in raw.goaways] == [(h2.LAST_STREAM, 0), (last, 0)]
     assert raw.fields[1]["grpc-status"] == raw.fields[last]["grpc-status"] == OK
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch, fails: bool) -> None:
+    """Clients that call continuously get their responses or errors, and then fail with a call that was not served."""
+    monkeypatch.setattr(grpcio_direct, "_PORT_CLOSES_S_MAX", HANG_S)  # A slow machine closes it late,
+    monkeypatch.setattr(grpcio_direct, "_QUIET_INTERVAL_S", 0.1)  # and brings the clients' next calls late.
+
+    async def count_served_calls() -> int:
+        served = 0
+        async with Client(api.address) as client:
+            while (code := await call_once(client)) in (grpc.StatusCode.OK, grpc.StatusCode.UNAUTHENTICATED):
+                served += 1
+        assert code == grpc.StatusCode.UNAVAILABLE
+        return served
+
+    async def call_once(client: Client) -> grpc.StatusCode:
+        try:
+            await (client.publish("q", b"") if fails else client.is_leader())
+        except grpc.aio.AioRpcError as error:
+            return error.code()
+        return grpc.StatusCode.OK
+
+    callers = [asyncio.ensure_future(count_served_calls()) for _ in range(50)]
+    await wait_for(lambda: api.metrics.handled.total() > 500, what="busy clients")
+    await api.server.drain(HANG_S)
+    assert sum(await asyncio.gather(*callers)) == api.metrics.started.total()
+
+
+async def test_drain_ends_at_the_grace_period_despite_hanging_calls(api: Api) -> None:
+    async with api.client() as client:
+        await client.create_queue("q")
+        api.log.released.clear()
+        hanging = asyncio.ensure_future(client.publish("q", b"a"))
+        await wait_for(lambda: isinstance(api.log.proposed[-1], Enqueue), what="the call")
+        async with asyncio.timeout(60):
+            await api.server.drain(0.2)
+        with pytest.raises(grpc.aio.AioRpcError):
+            await hanging
+
+
+async def test_a_port_in_use_is_an_error_that_names_it(api: Api, engine: str) -> None:
+    taken = build_server(api.api_context, port=api.server.port, engine=engine)
+    with pytest.raises(OSError, match=f"127.0.0.1:{api.server.port}"):
+        await taken.start()
+    await taken.drain(0.0)
+    gc.collect()
+    await asyncio.sleep(0)
 
 
 # --- TLS ---
@@ -322,7 +374,7 @@ async def test_only_grpcio_accepts_a_client_key_of_1024_bits(engine: str, tmp_pa
     context.set_ciphers("ALL:@SECLEVEL=1")
     context.load_cert_chain(files.certificate, files.key)
     async with serving_api(engine=engine, credentials=server_credentials(ca.issue(), ca, is_mutual=True)) as api:
-        assert await is_served(api.server.port, context) == (engine == "grpcio")
+        assert await is_served(api.server.port, context) == (engine != "nghttp2")
 
 
 async def test_certificate_reload_applies_to_new_connections_and_keeps_open_ones(engine: str, tmp_path: Path) -> None:

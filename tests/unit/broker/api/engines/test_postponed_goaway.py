@@ -14,6 +14,8 @@ from tests.support.waiting import wait_for
 
 CONSUME, NODE = "/sybline.v1.Streams/Consume", "grpc-node-js/1.14.7"
 
+pytestmark = pytest.mark.parametrize("engine", ["nghttp2", "grpcio"], indirect=True)  # Without the relay it cannot.
+
 
 class Worker:
     """One connection, on which every call consumes one message of the queue `q`."""

@@ -11,7 +11,6 @@ class Nghttp2Engine(PortEngine):
     """The `GrpcEngine` that uses libnghttp2."""
 
     name = "nghttp2"
-    files_per_connection = 1
     _shared: PortState  # It exists after `start`.
 
     def __init__(self) -> None:
