@@ -354,6 +354,7 @@ INSTALL_RESUME_S: Final = 60.0  # A snapshot transfer resumes if its connection 
 BACKUP_CHUNK_BYTES: Final = 8 * MIB  # Backups store and compare files in chunks of this size.
 BACKUP_READ_BYTES: Final = 1 * MIB  # The most that a member sends to a backup in one response.
 BACKUP_MIB_PER_S_DEFAULT: Final = 64  # The default rate limit of a backup.
+ORIGINS_MAX: Final = 256  # Ids and positions stay valid through this many restores and recoveries (T-17).
 TERM_STARTS_MAX: Final = 256  # A backup can tell a rollback by the state, unless more leaders have been elected since.
 BACKUP_IDLE_S_MAX: Final = 300.0  # A member releases the snapshot of a backup that sends no request for this long.
 BACKUP_RETRY_S_DEFAULT: Final = 60.0  # A request to a backup store is retried for this long.

@@ -19,7 +19,7 @@ from sybline.celery.revocations.stream import open_stream
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
 from sybline.storage.files import RealFiles
-from sybline.v1 import messaging_pb2, messaging_pb2_grpc, queues_pb2, queues_pb2_grpc
+from sybline.v1 import messaging_pb2, messaging_pb2_grpc, queues_pb2, queues_pb2_grpc, streams_pb2, streams_pb2_grpc
 from tests.support import releases, tenants
 from tests.support.backups import Store, succeeded
 from tests.support.celery_apps import connected_app
@@ -31,6 +31,8 @@ from tests.support.waiting import HANG_S, wait_for, wait_until
 pytestmark = pytest.mark.integration
 
 EVENTS = ("restart", "restore", "recovery", "rollback")
+HELD = "SYBLINE_MEMBER__MAX_STATE_VERSION"
+RESUMABLE = ("syb-resumable", "true")
 # It prints each body, and the reason of the error that ends it. It acks those of the queue "jobs" on a line of input.
 CONSUMER = """
 import sys, sybline
@@ -71,9 +73,15 @@ class Disaster:
         if self.event == "restore":
             await Store(str(self._saved)).backup(self.cluster)
         else:  # As a volume snapshot.
+            shutil.rmtree(self._saved, ignore_errors=True)
             self.member.pause()
             shutil.copytree(self.member.data_dir, self._saved)
             self.member.resume()
+
+    def damage(self, body: bytes) -> None:
+        """Destroy the saved log entry that has this body."""
+        [path] = [each for each in self._saved.rglob("*") if each.is_file() and body in each.read_bytes()]
+        path.write_bytes(path.read_bytes().replace(body, bytes(len(body))))
 
     async def strike(self) -> None:
         self.member.kill()
@@ -86,6 +94,32 @@ class Disaster:
         if self.event == "recovery":
             make_sole_voter(RealFiles(), read_survivor(RealFiles(), self.member.data_dir))
         await self.cluster.start_and_wait()
+
+    async def fetch(self, queue: str = "ledger", **fields: Any) -> Any:
+        async with await logged_in(self.member.address) as client:
+            return await tenants.call(client, "", "FetchMessages", queue=queue, **fields)
+
+    async def read_ids(self) -> dict[bytes, bytes]:
+        """Return the 16-byte ids in the queue "jobs" by body, and leave the messages there."""
+        async with await logged_in(self.member.address) as client:
+            ids = {body: each for each, body in await client.fetch("jobs", 100)}
+            await client.batch_nack("jobs", list(ids.values()))
+        return ids
+
+    async def read_incarnation(self, *metadata: tuple[str, str], **options: Any) -> int:
+        """Open a reader as a program does that is written with grpc.aio."""
+        async with await logged_in(self.member.address) as client:
+            call = streams_pb2_grpc.StreamsStub(client.channel).Consume(metadata=(*client.metadata, *metadata))
+            await call.write(streams_pb2.ConsumeRequest(queue="ledger", subscription="own", stream=options))
+            return int((await call.read()).stream.incarnation)
+
+    async def release_state_version(self) -> None:
+        async def has_marks() -> bool:
+            return bool((await self.fetch(stream={"start": "first"})).cursor.count("-") == 3)
+
+        del self.member.environment[HELD]
+        await Disaster(self.cluster, "restart").strike()
+        await wait_until(has_marks, what="state version 11")
 
     @contextmanager
     def consumer(self, python: Path | str, queue: str, reader: str = "") -> Iterator[tuple[Any, Path]]:
@@ -100,8 +134,8 @@ class Disaster:
 
 
 @asynccontextmanager
-async def facing(event: str, directory: Path) -> AsyncIterator[Disaster]:
-    with Cluster(directory, members=1, settings=STEADY, amqp=True) as cluster:
+async def facing(event: str, directory: Path, **settings: str) -> AsyncIterator[Disaster]:
+    with Cluster(directory, members=1, settings={**STEADY, **settings}, amqp=True) as cluster:
         await cluster.start_and_wait()
         yield Disaster(cluster, event)
 
@@ -190,10 +224,6 @@ async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str
 
 @pytest.mark.parametrize("event", ["restore", "recovery", "rollback"])
 async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history(tmp_path: Path, event: str) -> None:
-    async def fetch(**fields: Any) -> Any:
-        async with await logged_in(disaster.member.address) as client:
-            return await tenants.call(client, "", "FetchMessages", queue="ledger", **fields)
-
     pythons = [sys.executable, releases.installed(releases.TENTH).python]
     async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
         await broker.create_queue("ledger", key="all", queue_type="stream")
@@ -202,16 +232,16 @@ async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history
         with ExitStack() as stack:
             readers = [stack.enter_context(disaster.consumer(each, "ledger")) for each in pythons]
             await broker.create_queue("later")  # So the marks are from after the fork.
-            lagging = await fetch(stream={"start": "first"}, max_messages=2)
+            lagging = await disaster.fetch(stream={"start": "first"}, max_messages=2)
             await wait_for_line(readers[0][1], "saved-2")
             await wait_for_line(readers[1][1], "saved-2")
             await disaster.strike()
             await publish(broker, "all", "new", 2)
             for _, output in readers:
                 assert "HISTORY_CHANGED" not in await wait_for_line(output, "new-1", "HISTORY_CHANGED")
-        assert (await fetch(cursor=lagging.cursor)).messages[0].body == b"saved-2"
+        assert (await disaster.fetch(cursor=lagging.cursor)).messages[0].body == b"saved-2"
         # Only a reader with an incarnation shows by an offset beyond the end that its history is lost.
-        assert not (await fetch(stream={"start": "1000", "reconnect": True})).messages
+        assert not (await disaster.fetch(stream={"start": "1000", "reconnect": True})).messages
 
 
 @pytest.mark.parametrize("event", ["restore", "recovery"])
@@ -242,26 +272,129 @@ async def test_pending_ack_of_the_original_api_misses_the_message_that_reuses_it
 
 @pytest.mark.parametrize("event", ["restore", "recovery"])
 async def test_id_stays_when_the_state_version_rises_after_a_disaster(tmp_path: Path, event: str) -> None:
-    async def has_marks() -> bool:
-        found = await tenants.call(client, "", "FetchMessages", queue="ledger", stream={"start": "first"})
-        return bool(found.cursor.count("-") == 3)
-
-    held = "SYBLINE_MEMBER__MAX_STATE_VERSION"
-    with Cluster(tmp_path, members=1, settings={held: "10"}) as cluster:
-        await cluster.start_and_wait()
-        await (disaster := Disaster(cluster, event)).save()
+    async with facing(event, tmp_path, **{HELD: "10"}) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", queue_type="stream")
+        await broker.create_queue("jobs")
+        await disaster.save()
         await disaster.strike()
-        async with await logged_in(cluster[1].address) as client, sybline.connect(disaster.url) as broker:
+        await broker.publish("jobs", b"job")
+        before = await disaster.read_ids(), await disaster.read_incarnation(RESUMABLE)
+        await disaster.release_state_version()
+        assert (await disaster.read_ids(), await disaster.read_incarnation(RESUMABLE)) == before
+
+
+async def test_incarnation_of_a_hand_written_client_stays_at_the_upgrade_and_protects_it_at_a_restore(
+    tmp_path: Path,
+) -> None:
+    async with facing("restore", tmp_path, **{HELD: "10"}) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", queue_type="stream")
+        await publish(broker, "ledger", "saved", 2)
+        plain = await disaster.read_incarnation(RESUMABLE)
+        await disaster.release_state_version()
+        assert await disaster.read_incarnation(RESUMABLE) == plain
+        assert await disaster.read_incarnation(RESUMABLE, ("syb-client-name", "audit")) == plain
+        await disaster.save()
+        await disaster.strike()
+        await publish(broker, "ledger", "new", 2)
+        # This is also how a released reader returns whose last call began below state version 11.
+        with pytest.raises(grpc.aio.AioRpcError, match="offset is from before a restore"):
+            await disaster.read_incarnation(RESUMABLE, start="3", incarnation=plain)
+        tagged = await disaster.read_incarnation(RESUMABLE, start="2", incarnation=plain)
+        assert await disaster.read_incarnation(RESUMABLE, start="3", incarnation=tagged) == tagged
+        assert await disaster.read_incarnation(start="3", incarnation=plain) == plain  # It never gets a tag.
+
+
+@pytest.mark.parametrize("successor", ["new cluster", "restore under a held version"])
+async def test_released_reader_notices_a_successor_without_own_ids(tmp_path: Path, successor: str) -> None:
+    async with facing("restore", tmp_path, **{HELD: "10"}) as disaster:
+        async with sybline.connect(disaster.url) as broker:
             await broker.create_queue("ledger", queue_type="stream")
-            await client.create_queue("jobs")
-            await client.publish("jobs", b"job")
-            fetched = await client.fetch("jobs")
-            await client.nack("jobs", fetched[0][0])
-        del cluster[1].environment[held]
-        await Disaster(cluster, "restart").strike()
-        async with await logged_in(cluster[1].address) as client:
-            await wait_until(has_marks, what="state version 11")
-            assert await client.fetch("jobs") == fetched
+            await disaster.save()
+            await disaster.release_state_version()
+            await publish(broker, "ledger", "lost", 2)
+        with disaster.consumer(releases.installed(releases.TENTH).python, "ledger") as (process, output):
+            await wait_for_line(output, "lost-1")
+            process.send_signal(signal.SIGSTOP)
+            if successor == "new cluster":
+                disaster.member.kill()
+                shutil.rmtree(disaster.member.data_dir)
+                await disaster.cluster.start_and_wait()
+            else:
+                disaster.member.environment[HELD] = "10"
+                await disaster.strike()
+            async with sybline.connect(disaster.url) as broker:
+                await broker.create_queue("ledger", queue_type="stream")
+                await publish(broker, "ledger", "new", 3)
+            process.send_signal(signal.SIGCONT)
+            assert (await wait_for_line(output, "new-2", "HISTORY_CHANGED"))[2:] == ["HISTORY_CHANGED"]
+
+
+@pytest.mark.parametrize("event", ["restore", "recovery"])
+async def test_ids_and_shared_positions_outlast_several_disasters(tmp_path: Path, event: str) -> None:
+    ids: dict[bytes, bytes] = {}
+    shared, lost = [], []
+    async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", key="all", queue_type="stream")
+        await broker.create_queue("jobs", key="all")
+        for history in range(3):
+            await publish(broker, "all", f"saved{history}", 2)
+            ids = await disaster.read_ids() | ids
+            shared.append({"cursor": (await disaster.fetch(stream={"start": "first"}, max_messages=32)).cursor})
+            incarnation = await disaster.read_incarnation(RESUMABLE, ("syb-client-name", ""))
+            shared.append({"stream": {"start": str(len(ids)), "incarnation": incarnation}})
+            await disaster.save()
+            await publish(broker, "all", "lost", 1)
+            lost.append({"cursor": (await disaster.fetch(stream={"start": "first"}, max_messages=32)).cursor})
+            lost.append({"stream": {"start": str(len(ids) + 1), "incarnation": incarnation}})
+            await disaster.strike()
+        assert await disaster.read_ids() == ids
+        await publish(broker, "all", "new", 2)
+        bodies = [(await disaster.fetch(**each)).messages[0].body for each in shared]
+        assert bodies == [b"saved1-0"] * 2 + [b"saved2-0"] * 2 + [b"new-0"] * 2
+        for each in lost:
+            with pytest.raises(grpc.aio.AioRpcError, match="is from before a restore"):
+                await disaster.fetch(**each)
+
+
+async def test_offset_that_a_rollback_has_lost_stays_lost_after_a_recovery(tmp_path: Path) -> None:
+    async with facing("rollback", tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", queue_type="stream")
+        await disaster.save()
+        await publish(broker, "ledger", "lost", 1)
+        lost = await disaster.fetch(stream={"start": "first"})
+        await disaster.strike()
+        await publish(broker, "ledger", "new", 10)
+        disaster.event = "recovery"
+        await disaster.save()
+        await disaster.strike()
+        with pytest.raises(grpc.aio.AioRpcError, match="cursor is from before a restore"):
+            await disaster.fetch(cursor=lost.cursor)
+
+
+async def test_recovery_from_a_damaged_log_keeps_all_ids_and_the_positions_before_the_lost_entry(
+    tmp_path: Path,
+) -> None:
+    async def has_delayed_message() -> bool:
+        return len((await disaster.fetch(stream={"start": "first"}, max_messages=32)).messages) == 3
+
+    async with facing("recovery", tmp_path) as disaster, sybline.connect(disaster.url) as broker:
+        await broker.create_queue("ledger", queue_type="stream")
+        await broker.create_queue("jobs")
+        await broker.publish("ledger", b"first")
+        await broker.publish("ledger", b"delayed", delay=2)  # Its body is before the gap, and it takes the lost offset.
+        await broker.publish("ledger", b"unreadable")
+        await wait_until(has_delayed_message, what="the delayed message")
+        async with sybline.connect(disaster.url) as other:  # The first producer's numbers will have a gap.
+            await other.publish("jobs", b"job")
+        ids = await disaster.read_ids()
+        before, after = [await disaster.fetch(stream={"start": "first"}, max_messages=count) for count in (1, 2)]
+        await disaster.save()
+        disaster.damage(b"unreadable")
+        await disaster.strike()
+        assert await disaster.read_ids() == ids
+        assert (await disaster.fetch(cursor=before.cursor)).messages[0].body == b"delayed"
+        with pytest.raises(grpc.aio.AioRpcError, match="cursor is from before a restore"):
+            await disaster.fetch(cursor=after.cursor)
 
 
 @pytest.mark.parametrize(("scheme", "event"), [("amqp", "restore"), ("sybline", "rollback")])

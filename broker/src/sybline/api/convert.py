@@ -6,6 +6,7 @@ This is on the hot path: it makes one pass over a batch and allocates no per-mes
 import hashlib
 import struct
 import uuid
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
@@ -38,20 +39,23 @@ class MessageIds:
     A restored or recovered cluster reuses the positions after its fork, so those have its UID instead of the hash.
     """
 
-    def __init__(self, cluster_id: str, find_fork: Callable[[], tuple[int, int] | None] = lambda: None) -> None:
+    def __init__(self, cluster_id: str, find_forks: Callable[[], Iterable[tuple[int, int]]] = tuple) -> None:
         self.tag = hashlib.sha256(cluster_id.encode()).digest()[:_TAG_BYTES]
-        self._find_fork = find_fork
+        self._find_forks = find_forks
 
-    def find_own_positions(self) -> tuple[int, bytes]:
-        """Return the first position that does not have `tag`, and the tag from there on."""
-        if (fork := self._find_fork()) is None:
-            return _POSITION_END, self.tag
-        return (fork[0] + 1) * _PER_ENTRY, fork[1].to_bytes(_TAG_BYTES)
+    def find_tags(self) -> tuple[list[int], list[bytes]]:
+        """Return the positions at which the tag changes, and the tags before, between and after them."""
+        starts: list[int] = []
+        tags = [self.tag]
+        for index, uid in self._find_forks():
+            kept = bisect_right(starts, start := (index + 1) * _PER_ENTRY)  # A recovery may lose an earlier fork.
+            starts[kept:], tags[kept + 1 :] = [start], [uid.to_bytes(_TAG_BYTES)]
+        return starts, tags
 
     def encode(self, position: int) -> bytes:
         """Return the message id for a log position."""
-        own, own_tag = self.find_own_positions()
-        return (self.tag if position < own else own_tag) + _POSITION.pack(position)
+        starts, tags = self.find_tags()
+        return tags[bisect_right(starts, position)] + _POSITION.pack(position)
 
 
 class RequestedIds:
@@ -62,14 +66,14 @@ class RequestedIds:
     """
 
     def __init__(self, ids: Iterable[bytes], codec: MessageIds) -> None:
-        tag, (own, own_tag), unpack = codec.tag, codec.find_own_positions(), _POSITION.unpack_from
+        (starts, tags), unpack = codec.find_tags(), _POSITION.unpack_from
         self._codec = codec
         self._foreign: list[bytes] = []
         positions: list[int] = []
         for message_id in dict.fromkeys(ids):
-            if (given := message_id[:_TAG_BYTES]) in (tag, own_tag):
+            if (given := message_id[:_TAG_BYTES]) in tags:
                 (position,) = unpack(message_id, _TAG_BYTES)
-                if _FIRST_POSITION <= position < _POSITION_END and given == (tag if position < own else own_tag):
+                if _FIRST_POSITION <= position < _POSITION_END and given == tags[bisect_right(starts, position)]:
                     positions.append(position)
                     continue
             self._foreign.append(message_id)
@@ -197,12 +201,12 @@ def content_digest(content: Content) -> bytes:
 def encode_message_collection(rows: Rows, ids: MessageIds) -> bytes:
     """Return the messages as an encoded MessageCollection."""
     chunks: list[bytes | memoryview] = []
-    size, is_own, head, middle = -1, False, b"", b""
-    own, own_tag = ids.find_own_positions()
+    size, tag, head, middle = -1, b"", b"", b""
+    starts, tags = ids.find_tags()
     for row in rows.rows:
-        if row.size != size or (row.position >= own) != is_own:
-            size, is_own = row.size, row.position >= own
-            head, middle = encode_message_framing(own_tag if is_own else ids.tag, size)
+        if (own := tags[bisect_right(starts, row.position)]) is not tag or row.size != size:
+            size, tag = row.size, own
+            head, middle = encode_message_framing(tag, size)
         bodies, offset = row.bodies, 0
         for id_ in range(row.position, row.position + row.count):
             chunks += (head, id_.to_bytes(8, "big"), middle, bodies[offset : offset + size])

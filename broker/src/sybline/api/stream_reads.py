@@ -15,14 +15,13 @@ from sybline.service.call import WAIT_KEY, Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.member import MemberServices
-from sybline.service.positions import HistoryMarks, offset_of_lost_history
+from sybline.service.positions import HistoryMarks, offset_of_lost_history, stream_number_of
 from sybline.service.validation import check_known_fields, invalid, read_wait_ms
 from sybline.state_machine.commands import StoreOffset
 from sybline.state_machine.declared.stream_starts import ReadOptions, Start, parse_start
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
-from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
 
@@ -37,11 +36,11 @@ def read_start(text: str, field: str) -> Start:
         raise invalid(field, "{} {}", TrustedText(field), TrustedText(error)) from error
 
 
-def read_options(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> ReadOptions:
+def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
     """Validate the options of a reader."""
     check_known_fields(given, "stream")
     start = read_start(given.start or "next", "start")
-    number, _ = marks.decode_incarnation(given.incarnation)
+    number = stream_number_of(given.incarnation)
     try:
         return ReadOptions(
             start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, number
@@ -50,12 +49,12 @@ def read_options(given: streams_pb2.StreamOptions, marks: HistoryMarks) -> ReadO
         raise invalid("stream", "{}", TrustedText(error)) from error
 
 
-def check_history(queue: QueueKey, given: streams_pb2.StreamOptions, marks: HistoryMarks) -> bool:
+def check_history(call: Call, name: str, given: streams_pb2.StreamOptions, marks: HistoryMarks) -> bool:
     """Return whether a reader's offsets are of this history. If not, raise CallError unless it has a stored one."""
-    _, is_foreign = marks.decode_incarnation(given.incarnation)
-    if not (marks.is_lost(given.history) if given.history else is_foreign):
+    if not (marks.is_lost(given.history) if given.history else marks.is_foreign(given.incarnation, call.headers)):
         return True
     start = read_start(given.start or "next", "start")
+    queue = call.caller.queue_key(name)
     has_offset = start.kind == "offset" and not given.reader
     if has_offset and marks.is_inherited_offset(queue, start.value, given.history, given.incarnation):
         return True
@@ -98,7 +97,7 @@ class StreamFetch:
         self._streams = services.streams
         self._call = call
         self._request = request
-        self._options = read_options(request.stream, services.marks)
+        self._options = read_options(request.stream)
         self._held = ExitStack()  # The memory of the response.
         call.on_done(self._held.close)
 
@@ -128,7 +127,7 @@ class StreamFetch:
         call, request, name, marks = self._call, self._request, self._options.name, self._services.marks
         key = call.caller.queue_key(request.queue)
         if not request.cursor:
-            check_history(key, request.stream, marks)
+            check_history(call, request.queue, request.stream, marks)
             start, token = await self._streams.start(call.caller, request.queue, self._options)
             return _Cursor(start.number, start.offset, token, marks.issue())
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):

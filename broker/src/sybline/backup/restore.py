@@ -33,6 +33,7 @@ from sybline.membership.configuration import (
     decode_configuration,
     encode_configuration,
     first_configuration,
+    with_origins_of,
 )
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import check_checkpoint_format
@@ -196,8 +197,9 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
 def _bootstrap_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
     """Append the entries that make the journal's member the only voter of a new cluster."""
     journal.switch_to_new_cluster(alone.cluster_uid)
-    version = decode_configuration(journal.checkpoint_configuration).version + 1
-    payloads = [(CONFIGURATION, encode_configuration(msgspec.structs.replace(alone, version=version)))]
+    former = decode_configuration(journal.checkpoint_configuration)
+    alone = msgspec.structs.replace(with_origins_of(alone, former), version=former.version + 1)
+    payloads = [(CONFIGURATION, encode_configuration(alone))]
     payloads += [(COMMAND, encode_request(0, 0, 0, command)) for command in commands]
     first, term = journal.last + 1, journal.current_term
     journal.append([Entry(index, term, kind, payload) for index, (kind, payload) in enumerate(payloads, first)])

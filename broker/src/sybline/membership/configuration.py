@@ -97,12 +97,14 @@ MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | StopAw
 
 
 class ClusterOrigin(Struct, frozen=True, omit_defaults=True):
-    """The cluster from which this cluster was restored or recovered, and the last log entry taken from it."""
+    """The cluster from which this cluster was restored or recovered, and up to where both have the same log."""
 
     cluster_uid: int
     index: int
     has_own_ids: bool = False  # The ids of later messages differ from that cluster's (T-17). Set from 0.11.0 on.
-    is_merged: bool = False  # A recovery has merged damaged logs, so entries up to `index` may be missing.
+    # Only if a recovery from damaged logs has lost the entry after `index`, and kept later ones:
+    last_kept_index: int = 0
+    now_ms: int = 0  # The log time at `index`, or 0 if it is unknown.
 
 
 class Configuration(Struct, frozen=True, omit_defaults=True):
@@ -117,6 +119,12 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
     # and drop it.
     voters_awaited: int = 0
     origin: ClusterOrigin | None = None  # For backups (ADR-0018) and ids. Members up to release 0.3.0 drop it.
+    earlier_origins: tuple[ClusterOrigin, ...] = ()  # Those of `origin`. Members up to release 0.10.0 drop them.
+
+    @property
+    def origins(self) -> tuple[ClusterOrigin, ...]:
+        """Return the clusters from which this one descends, oldest first."""
+        return () if self.origin is None else (*self.earlier_origins, self.origin)
 
     @property
     def voters(self) -> frozenset[int]:
@@ -236,6 +244,11 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
 def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
     """Return the configuration with its cluster UID assigned, which completes the bootstrap."""
     return structs.replace(configuration, version=configuration.version + 1, cluster_uid=uid)
+
+
+def with_origins_of(configuration: Configuration, former: Configuration) -> Configuration:
+    """Return the configuration of a restored or recovered cluster with the origins of the `former` cluster."""
+    return structs.replace(configuration, earlier_origins=former.origins[1 - limits.ORIGINS_MAX :])
 
 
 def _require_member(configuration: Configuration, member: int) -> MemberInfo:

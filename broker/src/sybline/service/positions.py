@@ -4,9 +4,11 @@ After a restore, a quorum recovery or a rollback of the disks, the log gives its
 """
 
 import struct
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from sybline import limits
+from sybline.conventions.identities import CLIENT_NAME_KEY, RESUMABLE_KEY
 from sybline.membership.configuration import ClusterOrigin
 from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, call_error
@@ -16,6 +18,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 _MARK: Final = struct.Struct(">3Q")  # The cluster's UID, a log index, and the id of its term.
 _NUMBER_BITS: Final = 40  # Of a stream's number in an incarnation. The cluster's tag has the others.
 _TAGS: Final = (1 << 63 - _NUMBER_BITS) - 1
+_OWN_AGENTS: Final = ("grpc-python-asyncio/", "sybline-python")
 
 
 class HistoryMarks:
@@ -36,8 +39,8 @@ class HistoryMarks:
         if len(mark) != _MARK.size:
             return bool(mark)
         (uid, index, term_id), machine = _MARK.unpack(mark), self._machine()
-        origin = self._find_intact_origin()
-        is_inherited = origin is not None and uid == origin.cluster_uid and index <= origin.index
+        fork = self._find_fork(lambda each: each.cluster_uid == uid)
+        is_inherited = fork is not None and index <= fork.index
         if not (is_inherited or uid == self._log.configuration.cluster_uid) or index > machine.applied_index:
             return True
         starts = machine.term_starts
@@ -49,63 +52,88 @@ class HistoryMarks:
 
         A reader that lags has such an offset although its mark is from after the fork. Released readers have no mark.
         """
-        machine, shared = self._machine(), self._find_last_shared_index(mark, incarnation)
+        machine = self._machine()
+        fork = self._find_fork_of_mark(mark) if mark else self._find_fork_of_incarnation(incarnation)
         stream = machine.stream(machine.queue_number(queue))
-        if not shared or stream is None or offset > stream.next_offset:
+        if fork is None or stream is None or offset > stream.next_offset:
             return False
         if offset <= stream.first_offset:
             return True
         # A delayed message or a dead letter may have a body from before the fork, and still have entered after it.
-        fork_ms = next((each.now_ms for each in machine.term_starts if each.index > shared and each.now_ms), 0)
+        later_ms = (each.now_ms for each in machine.term_starts if each.index > fork.index and each.now_ms)
+        fork_ms = fork.now_ms if fork.last_kept_index else next(later_ms, 0)
         calendar = machine.log_time_converter
         last_ms = calendar.wall_to_timer(calendar.wall_ms_at(fork_ms - 1)) + 1  # A term may repeat the last stamp.
         return any(
-            (each.position + each.shift) // limits.BATCH_MESSAGES_MAX <= shared and each.entered_ms <= last_ms
+            (each.position + each.shift) // limits.BATCH_MESSAGES_MAX <= fork.index and each.entered_ms <= last_ms
             for each in stream.read(offset - 1, 1, 0)
         )
 
-    def _find_last_shared_index(self, mark: bytes, incarnation: int) -> int:
-        """Return the last entry that this history is known to share with a lost one, or 0."""
-        machine, origin = self._machine(), self._find_intact_origin()
+    def _find_fork_of_mark(self, mark: bytes) -> ClusterOrigin | None:
+        """Return where this history is known to part from that of a lost mark."""
         if len(mark) != _MARK.size:
-            has_origins_tag = origin is not None and incarnation >> _NUMBER_BITS == _tag_of(origin.cluster_uid)
-            return origin.index if origin and has_origins_tag and not mark else 0
-        uid, _, term_id = _MARK.unpack(mark)
+            return None
+        (uid, index, term_id), machine = _MARK.unpack(mark), self._machine()
         if uid != self._log.configuration.cluster_uid:
-            return origin.index if origin and uid == origin.cluster_uid else 0
+            fork = self._find_fork(lambda each: each.cluster_uid == uid)
+            if fork is None or index > fork.index:
+                return fork
         ends = (each.index - 1 for each in machine.term_starts[1:])  # A rollback has cut the term short.
-        return next((each for each in ends if machine.term_id(each) == term_id), 0)
+        return next((ClusterOrigin(uid, each) for each in ends if machine.term_id(each) == term_id), None)
 
-    def _find_intact_origin(self) -> ClusterOrigin | None:
-        origin = self._log.configuration.origin
-        return None if origin is None or origin.is_merged else origin
+    def _find_fork_of_incarnation(self, incarnation: int) -> ClusterOrigin | None:
+        """Return where this history parts from that of a foreign incarnation. No tag means before the first fork."""
+        tag = incarnation >> _NUMBER_BITS
+        return self._find_fork(lambda each: _tag_of(each.cluster_uid) == tag if tag else each.has_own_ids)
+
+    def _find_fork(self, is_wanted: Callable[[ClusterOrigin], bool]) -> ClusterOrigin | None:
+        """Return where this history parts from the first wanted origin. A later fork may have lost more of it."""
+        origins = self._log.configuration.origins
+        found = next((origins[at:] for at, each in enumerate(origins) if is_wanted(each)), ())
+        return min(found, key=lambda each: each.index, default=None)
 
     def check_cursor(self, mark: bytes) -> None:
         """Raise CallError if the mark of a cursor is of a lost history."""
         if self.is_lost(mark):
             raise _history_changed("cursor", "start again without it")
 
-    def encode_incarnation(self, number: int) -> int:
-        """Return a stream's number with a tag of this cluster. It protects the clients that know no marks."""
-        if self._machine().version < versions.HISTORY_MARKS:
+    def encode_incarnation(self, number: int, headers: Mapping[str, str]) -> int:
+        """Return a stream's number, with a tag of this cluster for the Python readers, whose releases know no marks.
+
+        Other clients may compare it. One that looks like ours gets a tag only after a fork, so no upgrade changes it.
+        """
+        if self._machine().version < versions.HISTORY_MARKS or not _may_be_our_client(headers):
             return number
-        return self._tag << _NUMBER_BITS | number
+        is_ours = headers.get(CLIENT_NAME_KEY) == ""  # Only our client sends an empty name.
+        return self._tag << _NUMBER_BITS | number if is_ours or self.find_forks() else number
 
-    def decode_incarnation(self, incarnation: int) -> tuple[int, bool]:
-        """Return the stream's number, and whether another cluster has issued the incarnation."""
-        tag, number = divmod(incarnation, 1 << _NUMBER_BITS)
-        return number, tag not in (0, self._tag)
+    def is_foreign(self, incarnation: int, headers: Mapping[str, str]) -> bool:
+        """Return whether another cluster has issued an incarnation, which may be 0."""
+        if tag := incarnation >> _NUMBER_BITS:
+            return tag != self._tag
+        return bool(incarnation and _may_be_our_client(headers) and self.find_forks())  # This one would have tagged it.
 
-    def find_fork(self) -> tuple[int, int] | None:
-        """Return the last index that a restored or recovered cluster shares with its origin, and its own UID."""
+    def find_forks(self) -> list[tuple[int, int]]:
+        """Return the last index before each history that has its own ids, and its UID, oldest first."""
         configuration = self._log.configuration
-        if (origin := configuration.origin) is None or not origin.has_own_ids:
-            return None
-        return (origin.index, configuration.cluster_uid) if self._machine().version >= versions.HISTORY_MARKS else None
+        if not (origins := configuration.origins) or self._machine().version < versions.HISTORY_MARKS:
+            return []
+        uids = [*(each.cluster_uid for each in origins[1:]), configuration.cluster_uid]
+        forks = zip(origins, uids, strict=True)
+        return [(each.last_kept_index or each.index, uid) for each, uid in forks if each.has_own_ids]
 
     @property
     def _tag(self) -> int:
         return _tag_of(self._log.configuration.cluster_uid)
+
+
+def stream_number_of(incarnation: int) -> int:
+    """Return an incarnation without its tag."""
+    return incarnation % (1 << _NUMBER_BITS)
+
+
+def _may_be_our_client(headers: Mapping[str, str]) -> bool:
+    return headers.get(RESUMABLE_KEY) == "true" and headers.get("user-agent", "").startswith(_OWN_AGENTS)
 
 
 def _tag_of(cluster_uid: int) -> int:

@@ -50,6 +50,14 @@ def test_invalid_or_other_clusters_message_id_maps_to_a_log_position_that_holds_
         assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
 
 
+def test_message_id_names_the_history_of_its_position_and_a_lower_fork_cuts_off_earlier_ones() -> None:
+    ids = MessageIds("cluster", lambda: [(1, 7), (4, 8), (2, 9)])
+    encoded = [ids.encode(index * PER_ENTRY) for index in (1, 2, 3, 5)]
+    assert [each[:8] for each in encoded] == [IDS.tag, *(uid.to_bytes(8) for uid in (7, 9, 9))]
+    assert RequestedIds(encoded, ids).ranges == tuple(PositionRange(index * PER_ENTRY, 1) for index in (1, 2, 3, 5))
+    assert RequestedIds([(7).to_bytes(8) + encoded[2][8:]], ids).ranges == (PositionRange(0, 1),)
+
+
 def test_message_id_is_formatted_as_a_uuid() -> None:
     assert uuid.UUID(format_message_id(IDS.encode(PER_ENTRY))).bytes == IDS.encode(PER_ENTRY)
 

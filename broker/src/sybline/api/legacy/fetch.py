@@ -15,7 +15,7 @@ class FetchMethod:
     """The method GetMessages, for consumers that poll."""
 
     def __init__(self, services: MemberServices) -> None:
-        self.ids = MessageIds(services.api_context.cluster_id, services.marks.find_fork)
+        self.ids = MessageIds(services.api_context.cluster_id, services.marks.find_forks)
         encode = partial(encode_message_collection, ids=self.ids)
         self._fetcher = Fetcher(services, encode, lease_bytes=limits.MESSAGE_BYTES_MAX)
 

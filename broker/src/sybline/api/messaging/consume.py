@@ -57,7 +57,6 @@ ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long,
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _SHARED_BYTES_MAX: Final = 16 * limits.KIB  # Readers of a stream share so large an encoding, which costs a copy.
 _GRPC_JS: Final = "grpc-node-js/"  # In the user agent.
-_OWN_AGENTS: Final = ("grpc-python-asyncio/", "sybline-python")
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _bodies = attrgetter("bodies")
 
@@ -201,10 +200,10 @@ class ConsumeStream:
             self._consumers.resumes += 1
 
     async def _open_consumer(self, first: pb.ConsumeRequest, resumption: ConsumerResumeState | None) -> Consumer:
-        caller, options = self._call.caller, read_options(first.stream, self._marks)
+        caller, options = self._call.caller, read_options(first.stream)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
-            if not check_history(caller.queue_key(first.queue), first.stream, self._marks) and resumption is not None:
+            if not check_history(self._call, first.queue, first.stream, self._marks) and resumption is not None:
                 resumption = ConsumerResumeState(resumption.id_prefix)  # Its acks are those of other messages.
         else:
             prefix = resumption.id_prefix if resumption else b""
@@ -404,10 +403,7 @@ class ConsumeStream:
         if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset
-            # Our own client only sends it back. Others may compare it, or keep it in a double.
-            headers, number = self._call.headers, consumer.number
-            is_tagged = headers.get(RESUMABLE_KEY) == "true" and headers.get("user-agent", "").startswith(_OWN_AGENTS)
-            response.stream.incarnation = self._marks.encode_incarnation(number) if is_tagged else number
+            response.stream.incarnation = self._marks.encode_incarnation(consumer.number, self._call.headers)
             response.history = self._marks.issue()
         return response
 

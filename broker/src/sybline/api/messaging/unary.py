@@ -53,7 +53,7 @@ class _Messaging:
         self._api_context = services.api_context
         self._gate = services.gate
         self._services = services
-        self._ids = MessageIds(services.api_context.cluster_id, services.marks.find_fork)
+        self._ids = MessageIds(services.api_context.cluster_id, services.marks.find_forks)
         self._fetcher = Fetcher(services, self._encode_fetch_response, lease_bytes=LEASE_BYTES)
 
     async def publish_message(self, call: Call, request: pb.PublishMessageRequest) -> bytes:

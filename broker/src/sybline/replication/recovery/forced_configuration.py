@@ -14,8 +14,14 @@ from msgspec import structs
 
 from sybline.errors import FailStop
 from sybline.membership import quorums
-from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, encode_configuration
-from sybline.replication.calls.codec import is_command
+from sybline.membership.configuration import (
+    ClusterOrigin,
+    Configuration,
+    MemberInfo,
+    encode_configuration,
+    with_origins_of,
+)
+from sybline.replication.calls.codec import UnknownFormat, decode_header, is_command
 from sybline.replication.calls.machine_state import read_checkpoint_version, verify_checkpoint_loads
 from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
@@ -23,7 +29,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
-from sybline.storage.journal import CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
+from sybline.storage.journal import COMMAND, CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
 from sybline.storage.salvage.startup import plan_local_repair
 from sybline.storage.salvage.store import LOST_INDEX
 
@@ -154,22 +160,42 @@ def make_sole_voter(
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.switch_to_new_cluster(uid)
-        if is_merged := any(each.damage for each in survivors):
+        if any(each.damage for each in survivors):
             journal.set_vote(max(each.term for each in survivors) + 1, None)
             write_merged_log(files, journal, chosen, survivors)
         version = max(each.configuration.version for each in survivors) + 1
-        former_uid = chosen.configuration.cluster_uid or chosen.cluster_uid
-        # Below that version, the ids of the messages would change when it begins.
-        has_own_ids = _has_state_version(journal, versions.HISTORY_MARKS)
-        origin = ClusterOrigin(former_uid, chosen.last_index, has_own_ids, is_merged)
         alone = structs.replace(_member_info_of(chosen), voter=True)
-        configuration = Configuration(version, uid, (alone,), origin=origin)
+        origin = _describe_origin(journal, chosen, survivors)
+        configuration = with_origins_of(Configuration(version, uid, (alone,), origin=origin), chosen.configuration)
         index = journal.last + 1
         payload = encode_configuration(configuration)
         journal.append([Entry(index, journal.current_term, CONFIGURATION, payload)])
         journal.sync()
         journal.lift_voting_restriction()
     return configuration
+
+
+def _describe_origin(journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> ClusterOrigin:
+    """Return what a recovered log shares with that of its former cluster."""
+    uid, shared = chosen.configuration.cluster_uid or chosen.cluster_uid, journal.last
+    # Below that version, the ids of the messages would change when it begins.
+    has_own_ids = _has_state_version(journal, versions.HISTORY_MARKS)
+    if any(each.damage for each in survivors):
+        shared = min([shared, *(gap.first - 1 for gap in merge_survivor_logs(chosen, survivors).gaps)])
+        if uid != chosen.cluster_uid:  # An interrupted recovery may have filled gaps already.
+            shared = chosen.checkpoint_index
+    if shared == journal.last:
+        return ClusterOrigin(uid, shared, has_own_ids)
+    return ClusterOrigin(uid, shared, has_own_ids, journal.last, _read_log_time(journal, shared))
+
+
+def _read_log_time(journal: Journal, index: int) -> int:
+    """Return the stamp of the last command up to an index, or 0 if the log no longer has one."""
+    for entry in map(journal.read_stored_entry, range(index, journal.first - 1, -1)):
+        if entry is not None and entry.kind == COMMAND:
+            with contextlib.suppress(UnknownFormat):
+                return decode_header(entry.payload).now_ms
+    return 0
 
 
 def _has_state_version(journal: Journal, version: int) -> bool:

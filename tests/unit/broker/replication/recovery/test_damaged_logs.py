@@ -1,11 +1,14 @@
 """A forced recovery of damaged directories loses only the entries of which none has a good copy."""
 
 import random
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from sybline import limits
+from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, with_origins_of
 from sybline.replication.recovery.forced_configuration import (
     RecoveryRefused,
     SurvivorComparison,
@@ -14,6 +17,7 @@ from sybline.replication.recovery.forced_configuration import (
 )
 from sybline.replication.recovery.inspection import read_survivor, verify
 from sybline.service.positions import HistoryMarks
+from sybline.storage.data_directory import DataDirectory
 from sybline.storage.journal import NO_OP
 from tests.simulation.disk import SimulatedDisk
 from tests.support.damaged_journal import ENTRIES, OPTIONS, ROOT, files_of, flip_entry, start, stored_log
@@ -56,17 +60,47 @@ def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_op
     assert journal.cluster_uid != outlook.best.cluster_uid
 
 
-def test_recovery_from_damaged_logs_rejects_a_position_that_an_intact_one_keeps() -> None:
-    def is_lost(indexes: tuple[int, ...]) -> bool:
-        disk, outlook = damaged(indexes)
-        log = SimpleNamespace(configuration=outlook.best.configuration)
-        machine = SimpleNamespace(version=11, applied_index=4, term_starts=(), term_id=lambda _: 1)
-        marks = HistoryMarks(SimpleNamespace(log=log, machine=lambda: machine))
-        mark = marks.issue()
-        log.configuration = make_sole_voter(disk, outlook.best, options=OPTIONS)
-        return marks.is_lost(mark)
+def marks_at(log: SimpleNamespace, index: int) -> HistoryMarks:
+    machine = SimpleNamespace(version=11, applied_index=index, term_starts=(), term_id=lambda _: 1)
+    return HistoryMarks(SimpleNamespace(log=log, machine=lambda: machine))
 
-    assert (is_lost(()), is_lost((3,))) == (False, True)
+
+@pytest.mark.parametrize(("lost", "last_valid"), [([()], 10), ([(5, 8)], 4), ([(3, 7), (4, 7)], 6), ([(3,), (4,)], 10)])
+def test_recovery_keeps_the_positions_before_the_first_entry_that_no_survivor_has(
+    lost: list[tuple[int, ...]], last_valid: int
+) -> None:
+    disk, outlook = damaged(*lost, voters=5)
+    log = SimpleNamespace(configuration=outlook.best.configuration)
+    issued = {each.index: marks_at(log, each.index).issue() for each in ENTRIES}
+    others = [each for each in outlook.survivors if each is not outlook.best]
+    log.configuration = make_sole_voter(disk, outlook.best, others=others, options=OPTIONS)
+    assert max(index for index, mark in issued.items() if not marks_at(log, 11).is_lost(mark)) == last_valid
+
+
+def test_repeated_recovery_trusts_only_the_checkpoint_because_the_first_may_have_filled_gaps() -> None:
+    disk, outlook = damaged((5,))
+    with closing(start(disk, outlook.best.directory)) as journal:
+        journal.switch_to_new_cluster(77)
+    assert make_sole_voter(disk, read_survivor(disk, outlook.best.directory), options=OPTIONS).origin.index == 2
+
+
+def test_position_of_an_earlier_origin_ends_where_a_later_recovery_has_lost_an_entry() -> None:
+    log = SimpleNamespace(configuration=Configuration(1, 7, ()))
+    issued = [marks_at(log, index).issue() for index in (4, 5)]
+    log.configuration = Configuration(3, 9, (), origin=ClusterOrigin(8, 4), earlier_origins=(ClusterOrigin(7, 6),))
+    assert [marks_at(log, 11).is_lost(each) for each in issued] == [False, True]
+
+
+def test_cluster_keeps_its_latest_origins_and_they_fit_into_its_files() -> None:
+    members = tuple(MemberInfo((1 << 47) + at, "n" * 253, "a" * 261, voter=True) for at in range(limits.MEMBERS_MAX))
+    origins = [ClusterOrigin((1 << 63) + at, 1 << 40, True, 1 << 40, 1 << 42) for at in range(limits.ORIGINS_MAX + 2)]
+    configuration = Configuration(1, 1, members)
+    for origin in origins:
+        configuration = with_origins_of(Configuration(1, 1, members, origin=origin), configuration)
+    assert list(configuration.origins) == origins[2:]
+    with closing(DataDirectory.open_to_read(stored_log(), ROOT)) as place:
+        place.save_peers(configuration)
+        assert place.load_peers() == configuration
 
 
 def test_forced_recovery_advises_restoring_a_backup_if_the_start_of_the_log_is_missing() -> None:
