@@ -249,7 +249,7 @@ LEADER_WAIT_S: Final = 5.0  # A call waits this long for a leader (C-2).
 SHARE_OF_DEADLINE: Final = 0.9  # A wait ends after this share of the deadline, to leave time for a definite response.
 IS_LEADER_WAIT_S: Final = 3.0  # `IsLeaderNode` waits this long for a leader (wire §5 row 1).
 CALLS_AT_ONCE_MAX: Final = 30_000  # The most concurrent calls on a member. gRPC rejects further ones at once.
-# The most client connections of a member, if open files allow. Further ones are closed at once.
+# The default and the largest value of `grpc.max_connections`. Open files may allow fewer.
 CLIENT_CONNECTIONS_MAX: Final = 20_000
 CLIENT_CONNECTIONS_MIN: Final = 64  # A member does not start unless its open file limit allows this many clients.
 CALLS_PER_CONNECTION_MAX: Final = 1_000  # The most concurrent calls on a connection. Further ones wait in the client.
