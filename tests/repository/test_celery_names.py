@@ -15,7 +15,6 @@ from tests.support.cluster import ROOT
 
 SOURCE = ROOT / "broker/src/sybline"
 NAMED_TUPLES = {"_replace", "_fields", "_asdict"}
-OWN_OVERRIDES = {"_read"}  # These call `super()`, but their base class is ours, and no library's.
 
 
 @cache
@@ -58,7 +57,7 @@ def test_every_private_name_of_a_library_is_checked():
     private = [each for each in nodes if re.match("_[a-zA-Z]", name_used(each))]
     foreign = {name_used(each) for each in private if is_inherited(each) or name_used(each) not in own}
     assert {"_active_tags", "_task_stack", "_get_backend"} <= foreign
-    assert foreign - list_checked() == OWN_OVERRIDES, "add them to celery/used_names.py"
+    assert foreign - list_checked() == set(), "add them to celery/used_names.py"
 
 
 @pytest.mark.slow

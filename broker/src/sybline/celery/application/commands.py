@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kombu.exceptions import OperationalError
 
-from sybline.celery.application.connections import WatchedConnection, as_kombu_error, new_send
+from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, can_pipeline, serialize
 from sybline.celery.mixins import Extension, extend
@@ -54,17 +54,6 @@ class _Mailbox(Extension):
             yield _CommandProducer(app, producer) if is_confirmed else producer
 
 
-class _AlarmError(Exception):
-    """The member reads the command only after its alarm."""
-
-
-class _CommandPipeline(Pipeline):
-    def _read(self, connection: WatchedConnection) -> None:
-        if self.is_blocked:
-            raise _AlarmError(connection.watch.alarm)
-        super()._read(connection)
-
-
 class _CommandProducer:
     """Stands for a kombu producer while one command is published."""
 
@@ -77,12 +66,12 @@ class _CommandProducer:
     def publish(self, body: Any, **options: Any) -> None:
         options["retry_policy"] = self._app.conf.task_publish_retry_policy  # kombu would retry for ever.
         serialize(command := OutgoingTask(body["method"], {}, body=body, options=options))
-        pipeline = _CommandPipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S)
+        pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
         try:
             with _sending(self._producer.connection):
                 pipeline.add(command)
                 pipeline.flush()
-        except (_AlarmError, OperationalError) as error:
+        except OperationalError as error:
             if not pipeline.is_blocked:
                 raise
             # Released programs expect a command to return during an alarm.

@@ -134,9 +134,11 @@ def serialize(task: OutgoingTask) -> None:
 class Pipeline:
     """The unconfirmed tasks of one producer: those of a batch, or a single one."""
 
-    def __init__(self, producer: Any, numbers: ProducerPool, timeout_s: float | None = None) -> None:
+    def __init__(
+        self, producer: Any, numbers: ProducerPool, timeout_s: float | None = None, *, waits_for_alarm: bool = True
+    ) -> None:
         self._producer, self._connection, self._default_timeout_s = producer, producer.connection, timeout_s
-        self._number_pool = numbers
+        self._number_pool, self._waits_for_alarm = numbers, waits_for_alarm
         self._numbers: Producer | None = None  # It is held while a task has one of its numbers.
         self._timeout_s = timeout_s
         self._channel: _ConfirmChannel | None = None
@@ -259,12 +261,11 @@ class Pipeline:
             elif self._unsent and not self._has_refusals:
                 self._write(channel, self._unsent[0])
                 self._unsent.popleft()
+            elif self.is_blocked and not self._waits_for_alarm:
+                raise OperationalError(channel.watch.alarm)
             else:
-                self._read(channel.connection)
+                channel.connection.drain_events(timeout=self._timeout_s)
         self._release_numbers()
-
-    def _read(self, connection: WatchedConnection) -> None:
-        connection.drain_events(timeout=self._timeout_s)
 
     def _ensure_channel(self) -> _ConfirmChannel:
         if self._channel is None or not self._channel.is_usable:
