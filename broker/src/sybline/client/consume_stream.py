@@ -97,6 +97,9 @@ class ConsumeStream:
         self.lease_s = math.inf  # The effective consumer timeout.
         self.max_attempts = 1.0  # Members before 0.11.0 report neither, so any attempt may be the last.
         self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
+        self.skipped = 0  # Prefetched messages that the program never got.
+        self.ends_for_skips = False  # Only they have caused its resume.
+        self.on_expired: Callable[[float], None] | None = None  # Called with `lease_s` if skipping uses up attempts.
         self.failures: NackedOffsets | None = None  # Those of a named reader.
         self.is_suspended = False  # Its RPC has ended, and it is not known yet which messages it keeps.
         self.is_paused = False  # It sends nothing while a resume is in flight.
@@ -119,7 +122,7 @@ class ConsumeStream:
     @property
     def in_progress(self) -> int:
         """The number of messages that the program has not acked yet."""
-        return self.unacked - self.unsent
+        return max(0, self.unacked - self.unsent - self.skipped)
 
     async def send_acks(self, call: Any, first: pb.ConsumeRequest, pass_credit_on: Callable[[], None]) -> None:
         """Run the RPC's writer: send acks and replenish credit, and half-close the RPC after the final ack.
@@ -251,6 +254,7 @@ class ConsumeStream:
 
         A nack would free that too, but could count as a failed attempt of the message's next delivery.
         """
+        self.skipped += 1
         if self.redelivered.get(id_, 0) <= deliveries:
             self.held.discard(id_)
         if not (self.is_over or self.is_ending.is_set()):
@@ -258,6 +262,9 @@ class ConsumeStream:
                 "queue %r: skipping prefetched messages whose leases have ended; lower the prefetch", self.queue
             )
             self.is_ending.set()
+            self.ends_for_skips = True
+            if self.on_expired is not None and self.max_attempts < math.inf:
+                self.on_expired(self.lease_s)
 
     def close(self) -> None:
         """Half-close this RPC after it was replaced. Messages that were not transferred lose their leases."""

@@ -82,7 +82,7 @@ class Message(Delivered):
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
             return self.is_lost
         if self.failures + 1 >= stream.max_attempts:  # If it were skipped, it could become a dead letter without a run.
-            return self.is_lost
+            return self.is_lost and not stream.ends_for_skips  # Nor may the skipping of others drop it.
         return (
             stream.is_over
             or read_lease_clock_s() - self._received_s >= stream.lease_s

@@ -10,6 +10,7 @@ TARGET_BUFFER_S: Final = (
     0.05  # Seconds of work to keep buffered, unless the program handles more messages concurrently.
 )
 ADAPTIVE_PREFETCH_MAX: Final = 100  # The upper bound of the adaptive prefetch.
+_LEASE_SHARE: Final = 0.25  # A window that takes this share of a lease can double, and still leave half of it.
 
 
 class Prefetch:
@@ -19,6 +20,7 @@ class Prefetch:
         """Use a fixed `prefetch`, or an adaptive one if it is None."""
         self.messages = self._min = prefetch or 1
         self._max = prefetch or ADAPTIVE_PREFETCH_MAX
+        self._target_s = TARGET_BUFFER_S
         self._delivered = 0  # Messages delivered since the buffer last ran empty.
         self._first_delivery_s = 0.0
 
@@ -36,6 +38,15 @@ class Prefetch:
         self._min = max(self._min, min(in_progress, self._max))
         self.messages = max(self.messages, self._min)
 
+    def on_expired(self, lease_s: float) -> None:
+        """Start again from the minimum, because messages have outlasted their lease in the buffer.
+
+        A fixed prefetch becomes the maximum, to which it returns as far as the program keeps up.
+        """
+        if not self.is_adaptive:
+            self._min, self._target_s = min(1, self._max), lease_s * _LEASE_SHARE
+        self.messages, self._delivered = self._min, 0
+
     def on_delivery(self, messages: int, now_s: float) -> None:
         """Record a delivery of this many messages."""
         if not self._delivered:
@@ -46,16 +57,16 @@ class Prefetch:
         """Adapt the prefetch, because the program wants a message and none is buffered.
 
         `in_progress` is the number of unacked messages. The prefetch doubles if that number has reached it, or if the
-        program processes a full prefetch window in less than TARGET_BUFFER_S.
+        program processes a full prefetch window in less than the target time.
         """
         wanted = self.messages
         if in_progress:
-            wanted *= 2 if in_progress >= wanted else 1
+            wanted = 2 * in_progress if in_progress >= wanted else wanted  # After `on_expired` it may be far above.
         elif self._delivered:
             lasts_s = (now_s - self._first_delivery_s) / self._delivered * wanted
             self._delivered = 0
-            if lasts_s < TARGET_BUFFER_S:
+            if lasts_s < self._target_s:
                 wanted *= 2
-            elif lasts_s > 4 * TARGET_BUFFER_S:
+            elif lasts_s > 4 * self._target_s:
                 wanted //= 2
         self.messages = min(max(wanted, self._min), self._max)

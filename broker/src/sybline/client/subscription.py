@@ -271,6 +271,7 @@ class Subscription:
             )
             if skips_keepalives:  # A probe in its place would cost more than the keepalive.
                 stream.on_skip = self._connection.status.note_response
+            stream.on_expired = self._prefetch.on_expired  # With a full prefetch, the same messages would expire again.
             stream.sends_exceptions = self._options.sends_exceptions
             serving = self._streams[stream] = asyncio.create_task(self._run_rpc(stream))
             serving.add_done_callback(partial(self._on_stream_task_done, stream))

@@ -2,8 +2,15 @@
 
 import pytest
 
-from sybline.client.message import read_lease_clock_s
+from sybline.client import message as message_module
 from tests.support.waiting import wait_for
+
+
+def pass_time(api, monkeypatch, seconds: float) -> None:
+    api.log.advance(seconds)
+    before = message_module.read_lease_clock_s
+    for module in ("message", "subscription"):
+        monkeypatch.setattr(f"sybline.client.{module}.read_lease_clock_s", lambda: before() + seconds)
 
 
 @pytest.mark.parametrize("is_own", [False, True], ids=["queue", "consumer"])
@@ -15,9 +22,7 @@ async def test_prefetched_messages_are_skipped_after_the_timeout_and_free_their_
     async with broker.consume("jobs", prefetch=3, consumer_timeout=5 if is_own else None) as slow:
         await anext(slow)
         await wait_for(lambda: len(slow.subscription.messages) == 2, what="the prefetch")
-        api.log.advance(6)
-        for module in ("message", "subscription"):
-            monkeypatch.setattr(f"sybline.client.{module}.read_lease_clock_s", lambda: read_lease_clock_s() + 6)
+        pass_time(api, monkeypatch, 6)
         async with broker.consume("jobs", prefetch=3) as other:
             for _ in range(3):
                 await (await anext(other)).ack()
@@ -31,8 +36,32 @@ async def test_prefetched_message_on_its_last_attempt_still_runs(api, broker, mo
     async with broker.consume("jobs", prefetch=2) as slow:
         await (await anext(slow)).ack()
         await wait_for(lambda: len(slow.subscription.messages) == 1, what="the prefetch")
-        api.log.advance(6)
-        monkeypatch.setattr("sybline.client.message.read_lease_clock_s", lambda: read_lease_clock_s() + 6)
+        pass_time(api, monkeypatch, 6)
         assert (await broker.queue_info("jobs-dlq")).ready == 1
         assert (message := await slow.receive(0)) is not None
         assert message.body == b"2"
+
+
+async def test_skipped_messages_return_only_as_the_program_takes_them(api, broker, monkeypatch):
+    await broker.create_queue("jobs", consumer_timeout_ms="5s", max_attempts=2, dead_letters=True)
+    await broker.publish_many("jobs", [b"%d" % each for each in range(12)])
+    async with broker.consume("jobs", prefetch=12) as slow:
+        await anext(slow)
+        await wait_for(lambda: len(slow.subscription.messages) == 11, what="the prefetch")
+        pass_time(api, monkeypatch, 6)
+        assert (await anext(slow)).deliveries == 2
+        assert (await broker.queue_info("jobs")).leased <= 2  # It still holds its first delivery.
+
+
+async def test_skipping_drops_no_message_on_its_last_attempt(api, broker, monkeypatch):
+    await broker.create_queue("jobs", consumer_timeout_ms="5s", max_attempts=2, dead_letters=True)
+    await broker.publish_many("jobs", [b"1", b"2", b"skipped"])
+    async with broker.consume("jobs", prefetch=3) as slow:
+        await wait_for(lambda: slow.subscription.begin() or len(slow.subscription.messages) == 3, what="the prefetch")
+        for _ in range(2):
+            await (await anext(slow)).nack()
+        await wait_for(lambda: len(slow.subscription.messages) == 3, what="the last attempts")
+        pass_time(api, monkeypatch, 6)
+        first = await anext(slow)
+        await wait_for(lambda: first.is_lost, what="the resume")
+        assert (first.body, (await anext(slow)).body) == (b"1", b"2")

@@ -1,5 +1,7 @@
 """The adaptive default prefetch."""
 
+import pytest
+
 from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX, Prefetch
 
 
@@ -19,3 +21,17 @@ def test_prefetch_adapts_to_the_processing_speed() -> None:
     assert handle(supply, each_s=0.0001, rounds=10) == ADAPTIVE_PREFETCH_MAX
     assert handle(supply, each_s=1.0, rounds=10) == 1
     assert handle(Prefetch(7), each_s=0.0001, rounds=10) == 7
+
+
+@pytest.mark.parametrize(("each_s", "regained"), [(0.1, 50), (2, 8), (40, 1)])
+def test_fixed_prefetch_returns_after_a_timeout_as_far_as_the_program_keeps_up(each_s: float, regained: int) -> None:
+    prefetch = Prefetch(50)
+    prefetch.on_expired(60)
+    assert handle(prefetch, each_s=each_s, rounds=10) == regained
+
+
+def test_program_that_holds_a_batch_gets_more_after_a_timeout() -> None:
+    prefetch = Prefetch(50)
+    prefetch.on_expired(60)
+    prefetch.on_starved(20, 0)
+    assert prefetch.messages > 20
