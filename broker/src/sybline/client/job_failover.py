@@ -67,6 +67,8 @@ class Send:
 
 
 current_send: Final[ContextVar[Send | None]] = ContextVar("current_send", default=None)
+# In the thread with which a worker consumes, this raises once the worker is stopping. Its exit waits for that thread.
+raise_if_stopping: Final[ContextVar[Callable[[], object]]] = ContextVar("raise_if_stopping", default=lambda: None)
 
 
 def shortest(timeout_s: float | None, limit_s: float) -> float | None:
@@ -116,6 +118,7 @@ def _try_each(
             send.connect_timeouts += 1
             if send.connect_timeouts > SPARE_CONNECTS:
                 raise
+            raise_if_stopping.get()()
             waiting.append(at)
         except errors:
             if not waiting:
@@ -145,7 +148,7 @@ class SilenceWatch:
 
     def on_frame(self) -> None:
         """Note that the member is alive."""
-        self._heard_at_s, self._silent_s = monotonic(), 0.0
+        self._heard_at_s, self.silent_s = monotonic(), 0.0
         self._pinged_at_s: float | None = None
 
     def on_response(self) -> None:
@@ -153,30 +156,29 @@ class SilenceWatch:
         self.on_frame()
         self._unanswered_s = 0.0
 
-    def check(self, waited_s: float, send: Send | None, *, consumes: bool = True) -> None:
-        """Count a wait, which `send` spends on a response. Leaving costs little unless the connection `consumes`.
+    def check(self, waited_s: float, send: Send | None, *, is_expendable: bool = False) -> None:
+        """Count a wait, which `send` spends on a response. A connection that `is_expendable` leaves as early.
 
         Raises:
             ConnectionError: the member is silent, and the caller must drop the connection.
             SendTimeoutError: the caller must drop it too, because a late response would reach the next call.
         """
         waited_s = min(waited_s, WORKER_TICK_S)
-        self._silent_s += waited_s
+        self.silent_s += waited_s
         self._unanswered_s = 0.0 if send is None or self.is_blocked else self._unanswered_s + waited_s
-        is_repeated = (
-            not (send is None and consumes) and not self.is_blocked and left_at_s(self.address) > self._heard_at_s
-        )
-        if is_repeated and self._pinged_at_s is not None and self._silent_s >= REPEATED_SILENCE_S:
+        may_leave_early = (send is not None or is_expendable) and not self.is_blocked
+        is_repeated = may_leave_early and left_at_s(self.address) > self._heard_at_s
+        if is_repeated and self._pinged_at_s is not None and self.silent_s >= REPEATED_SILENCE_S:
             raise ConnectionError(f"the broker at {self.address} is still silent")
         limit_s = self.worker_limit_s if send is None else send.limit_s(SENDER_SILENCE_S)
-        if self._pinged_at_s is not None and self._silent_s >= limit_s:
+        if self._pinged_at_s is not None and self.silent_s >= limit_s:
             raise self.leave(f"it has been silent for {limit_s:g} seconds")
         if send is not None:
             if self._unanswered_s >= min(RESPONSE_S, 0.8 * send.timeout_s):  # A later send must not start here again.
                 raise self.leave(f"it has not responded for {self._unanswered_s:.0f} seconds")
             send.alarm = self.alarm
             send.remaining_s()
-        if is_repeated or self._silent_s >= limit_s / 3:
+        if is_repeated or self.silent_s >= limit_s / 3:
             self._ping_once()
 
     def poll(self) -> None:

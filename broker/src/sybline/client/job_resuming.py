@@ -33,7 +33,7 @@ _POLL_S: Final = 1.0
 _VERDICTS_AT_ONCE: Final = 1_000  # The tags to release must fit into a frame.
 _REFUSALS_MAX: Final = 30  # In a row. During an upgrade, a proxy may lead to an older member.
 _HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
-_EXIT_S: Final = 15.0  # A worker exits once it has tried this long to resend acks. By then its leases have expired.
+_EXIT_S: Final = 15.0  # The wait for acks, from the last one or a member's last frame. By then leases have expired.
 _RECENT_S: Final = 60.0  # It does not wait for acks that are older.
 _EXIT_CONNECTS: Final = 3  # Nor after so many connects in a row have failed without a timeout: its members are gone.
 _current: Final[ContextVar["Resumer | None"]] = ContextVar("resumer", default=None)
@@ -109,7 +109,7 @@ class Resumer:
         self._verdicts: deque[tuple[LeaseChannel, int, Verdict, str]] = deque()  # For the thread to send.
         self._too_late: set[str] = set()  # The messages that were logged as such.
         self._needed_until_s = 0.0  # The thread keeps the exclusive queues until the framework has reconnected.
-        self._connected_at_s = -math.inf  # The last response, or the loss of a framework's connection.
+        self._connected_at_s = -math.inf  # The last response, or the last frame of a lost connection.
         self._refusals = self._failed_connects = 0
         self._is_closing = self._has_exited = False
         if self.silence_s > _SILENCE_S_SAFE:
@@ -144,7 +144,7 @@ class Resumer:
             log.warning("resume_grace has no effect, because this worker does not resume over AMQP at this member")
         self._needed_until_s = monotonic() + _HAND_BACK_S
 
-    def lose(self, channel: LeaseChannel) -> None:
+    def lose(self, channel: LeaseChannel, silent_s: float = 0.0) -> None:
         """Have the leases of a channel taken over, and then end its connection. This is idempotent."""
         with self._lock:
             if not self.leases.lose(channel):
@@ -153,7 +153,8 @@ class Resumer:
                 channel.close_socket()
                 return
             self._lost.append(channel)
-            self._needed_until_s, self._connected_at_s = math.inf, monotonic()
+            self._needed_until_s = math.inf
+            self._connected_at_s = max(self._connected_at_s, monotonic() - silent_s)
             if self._thread is None:
                 self._thread = threading.Thread(target=self._run, name="sybline resume", daemon=True)
                 self._thread.start()

@@ -4,7 +4,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -313,6 +313,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         channel = open_lease_channel(consumer.connection) if is_worker_consumer.get() else None
         resumer.on_reconnect(is_resumable=channel is not None)
         return ActorConsumer(consumer) if channel is None else ResumableConsumer(consumer, resumer, channel, prefetch)
+
+    def close(self) -> None:
+        """Wait no longer for a silent member than a send does, unless an unconfirmed message may be on its way."""
+        with Send() if self.confirm_delivery else nullcontext():
+            super().close()
 
     def _name_connections(self) -> None:
         """Give this worker's later connections its name. The constructor may have run in another process."""

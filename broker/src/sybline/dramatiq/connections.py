@@ -77,6 +77,11 @@ class ConnectionWatch:
         """Set how long the member of a consumer may be silent."""
         self._watch.worker_limit_s = seconds
 
+    @property
+    def silent_s(self) -> float:
+        """How long the member has been silent."""
+        return self._watch.silent_s
+
     def terminate(self, why: str) -> None:
         """Have the connection fail at its next wait."""
         descriptor = self._inner._transport._sock.fileno()

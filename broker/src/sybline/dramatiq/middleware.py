@@ -4,8 +4,10 @@ from typing import Any
 
 from dramatiq import Middleware
 from dramatiq.brokers.stub import StubBroker
+from dramatiq.errors import ConnectionClosed
 from dramatiq.middleware import MiddlewareError
 
+from sybline.client.job_failover import raise_if_stopping
 from sybline.dramatiq.headers import build_headers, is_worker_consumer, running_message
 from sybline.jobs.options import OPTION_NAMES, JobOptions
 
@@ -28,7 +30,12 @@ class JobMiddleware(Middleware):  # type: ignore[misc]  # dramatiq is not checke
                 raise _InvalidJobError(str(error)) from error
 
     def after_consumer_thread_boot(self, broker: Any, thread: Any) -> None:
+        def check() -> None:
+            if not thread.running:
+                raise ConnectionClosed("the worker is stopping")
+
         is_worker_consumer.set(True)
+        raise_if_stopping.set(check)
 
     def before_process_message(self, broker: Any, message: Any) -> None:
         running_message.set(message)

@@ -44,7 +44,7 @@ class ResumableConsumer(ActorConsumer):
             raise ConnectionClosed(error) from None
 
     def _lose(self) -> None:
-        self._resumer.lose(self._leased)
+        self._resumer.lose(self._leased, watch_of(self.connection).silent_s)
         abandon(self.connection)
         self._release_dropped()
 
@@ -85,7 +85,7 @@ class ResumableConsumer(ActorConsumer):
         try:
             self._send(message, verdict, error)
         except ConnectionClosed:  # The verdict is sent again on another connection.
-            self._resumer.lose(self._leased)
+            self._resumer.lose(self._leased, watch_of(self.connection).silent_s)
 
     def close(self) -> None:
         """Close the connection only once it has nothing left that another one must resume."""

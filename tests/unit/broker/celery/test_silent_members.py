@@ -6,9 +6,11 @@ import threading
 import time
 from contextlib import closing
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 import pytest
 from celery import group
+from celery.exceptions import WorkerShutdown
 from dramatiq.errors import ConnectionClosed
 from kombu import Connection, Queue
 from kombu.asynchronous import Hub
@@ -16,6 +18,7 @@ from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
 from sybline.celery.application import commands  # noqa: F401 - a first import under short limits would keep them
+from sybline.celery.application.resuming import ResumingConsumer
 from sybline.client import job_failover
 from sybline.dramatiq import SyblineBroker, connections
 from sybline.replication.pressure import Resource, ResourceAlarm
@@ -183,6 +186,59 @@ async def test_idle_worker_stays_with_a_healthy_member_and_leaves_a_silent_one(k
         hub.close()
 
     await run_sender(program, kind)
+
+
+@slow
+@short_limits
+@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
+async def test_stopping_worker_does_not_repeat_a_login_that_has_timed_out(kind: str, monkeypatch) -> None:
+    def program(scene: Scene) -> None:
+        scene.proxies[0].hung_below = math.inf
+        if kind == "dramatiq":
+            scene.app.emit_after("consumer_thread_boot", Mock(running=False))
+            with pytest.raises(ConnectionClosed):
+                scene.app.consume(QUEUE)
+        else:
+            monkeypatch.setattr("celery.worker.state.should_stop", 0)
+            scene.app.conf.broker_connection_timeout, consumer = SILENCE_S, MagicMock()
+            consumer._inherited.ensure_connected = lambda each: each.ensure_connection(max_retries=0)
+            with pytest.raises(WorkerShutdown):
+                ResumingConsumer.ensure_connected(consumer, scene.app.connection_for_read())
+        assert scene.proxies[0].accepted == 1
+
+    await run_sender(program, kind, addresses=1)
+
+
+@slow
+async def test_closing_broker_waits_for_a_silent_member_no_longer_than_a_send(monkeypatch, caplog) -> None:
+    def program(scene: Scene) -> None:
+        scene.send(1)
+        monkeypatch.setattr(job_failover, "SENDER_SILENCE_S", 0.5)
+        scene.proxies[0].hung_below = math.inf
+        scene.app.close()
+
+    await run_sender(program, "dramatiq")
+    assert "silent for 0.5 seconds" in caplog.text
+
+
+@slow
+@pytest.mark.parametrize(("is_of_worker", "why"), [(False, "silent for 2 seconds"), (True, "still silent")])
+async def test_only_a_connection_of_the_worker_follows_another_that_has_left(is_of_worker, why, monkeypatch) -> None:
+    def program(scene: Scene) -> None:
+        with scene.app.connection_for_write() as connection:
+            queue = Queue(QUEUE)(connection.default_channel)
+            if is_of_worker:
+                consumer = MagicMock()
+                consumer._inherited.ensure_connected.return_value = connection
+                ResumingConsumer.ensure_connected(consumer, connection)
+            connection.connection.watch.worker_limit_s = HANG_S if is_of_worker else 2
+            scene.proxies[0].hung_below = math.inf
+            job_failover.avoid(scene.proxies[0].address, "another connection has left it")
+            with pytest.raises(ConnectionError, match=why):
+                queue.declare()
+
+    monkeypatch.setattr(job_failover, "WORKER_TICK_S", 0.25)
+    await run_sender(program)
 
 
 @slow

@@ -132,3 +132,16 @@ def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(
     resumer.close()
     assert (time.monotonic() - began_s >= exit_s, "those jobs may run again" in caplog.text) == (waits, True)
     thread.join()
+
+
+@pytest.mark.parametrize(("acked_s_ago", "wait_s"), [(6, 10), (0, 15)])
+def test_exiting_worker_counts_its_wait_from_the_last_frame_or_a_later_ack(
+    new_channel, monkeypatch, acked_s_ago, wait_s
+):
+    monkeypatch.setattr(job_resuming, "monotonic", lambda: 100.0)
+    resumer = Resumer(read_resume_options(None, None), pytest.fail)
+    resumer._thread = thread = Mock()
+    resumer.leases.settled_at_s = 100.0 - acked_s_ago
+    resumer.lose(new_channel(), silent_s=5)
+    resumer.close()
+    thread.join.assert_called_once_with(wait_s)

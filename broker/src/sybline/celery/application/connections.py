@@ -130,6 +130,7 @@ class WatchedConnection(Extension):
     address = ""
     process = 0
     has_just_polled = False  # Set during a publish that closely follows a read.
+    is_reopened = False  # A resuming worker owns it. Elsewhere, leaving a member early would fail the caller.
     confirm_channel: Any = None  # That of its pipelines.
     bytes_recv: int  # py-amqp counts frames in it.
     channels: dict[int, Any]
@@ -213,7 +214,7 @@ class WatchedConnection(Extension):
             left_s -= waited_s
             self._raise_if_lost()
             consumes = any(getattr(each, "callbacks", None) for each in (self.channels or {}).values())
-            self._check(partial(self.watch.check, consumes=consumes), waited_s, send)
+            self._check(partial(self.watch.check, is_expendable=self.is_reopened and not consumes), waited_s, send)
         raise TimeoutError("timed out")
 
     def _read_frame(self, timeout_s: float) -> bool:
@@ -262,6 +263,11 @@ class WatchedConnection(Extension):
             raise self.watch.leave(f"it has been silent for {limit_s:g} seconds")
         if may_ping and self._unheard_s >= limit_s / 2:
             self._inherited.send_heartbeat()
+
+    @property
+    def silent_s(self) -> float:
+        """How long the member has been silent, as the loop or another thread has seen it."""
+        return max(self.watch.silent_s, self._unheard_s)
 
     def lose(self) -> None:
         """Give the connection up, from any thread. The worker's loop then fails, and reconnects."""

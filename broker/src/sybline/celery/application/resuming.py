@@ -19,7 +19,7 @@ from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, lease_of
 from sybline.celery.mixins import Extension, extend, with_mixin
-from sybline.client.job_failover import Send, avoid
+from sybline.client.job_failover import Send, avoid, raise_if_stopping
 from sybline.client.job_leases import Lease, LeaseChannel, Verdict, WorkerLeases
 from sybline.client.job_resuming import RefusedError, ResumeOptions, Resumer
 from sybline.jobs.endings import flags_of
@@ -48,10 +48,16 @@ class ResumingConsumer(StoppingConsumer):
         super().__init__(partial(_start_unless_released, on_task_request), *values, **options)
 
     def ensure_connected(self, conn: Any) -> Any:
-        with self.resumer.connecting():
-            connection = self._inherited.ensure_connected(conn)
+        token = raise_if_stopping.set(state.maybe_shutdown)  # Celery calls that only after all our attempts.
+        try:
+            with self.resumer.connecting():
+                connection = self._inherited.ensure_connected(conn)
+        finally:
+            raise_if_stopping.reset(token)
         if (silence_s := self.resumer.options.silence_s) and (watch := self._find_watch(connection)):
             watch.worker_limit_s = silence_s
+        if self._can_resume_on(connection):
+            connection.connection.is_reopened = True
         return connection
 
     def _find_watch(self, connection: Any) -> Any:
@@ -60,10 +66,13 @@ class ResumingConsumer(StoppingConsumer):
     @property
     def can_resume(self) -> bool:
         """Whether the tasks of the current connection outlast it."""
+        return self._can_resume_on(self.connection)
+
+    def _can_resume_on(self, connection: Any) -> bool:
         conf = self.app.conf
         # Resuming leaves a member early, which would end a worker that never reconnects.
         is_wanted = conf.broker_connection_retry and not conf.worker_cancel_long_running_tasks_on_connection_loss
-        return bool(is_wanted and self._find_watch(self.connection) and _can_resume(self.connection.connection))
+        return bool(is_wanted and self._find_watch(connection) and _can_resume(connection.connection))
 
     def start_resumable_channel(self) -> None:
         """Have the tasks come with receipts. Call this once they have their channel."""
@@ -73,7 +82,7 @@ class ResumingConsumer(StoppingConsumer):
             connection, channel = self.connection.connection, extend(self.task_consumer.channel, _ResumableChannel)
             channel.leases, channel.by_tag = self.resumer.leases, {}
             channel.leased = LeaseChannel(connection.client_properties, connection.sock.fileno())
-            connection.on_lost = partial(self.resumer.lose, channel.leased)
+            connection.on_lost = lambda: self.resumer.lose(channel.leased, connection.silent_s)
             connection.watch.worker_limit_s = self.resumer.silence_s
             self._resumable = channel
             self.keepalive.start()
