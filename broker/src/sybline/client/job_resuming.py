@@ -33,7 +33,7 @@ _POLL_S: Final = 1.0
 _VERDICTS_AT_ONCE: Final = 1_000  # The tags to release must fit into a frame.
 _REFUSALS_MAX: Final = 30  # In a row. During an upgrade, a proxy may lead to an older member.
 _HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
-_EXIT_S: Final = 15.0  # The wait for acks, from the last one or a member's last frame. By then leases have expired.
+_EXIT_S: Final = 15.0  # An exiting worker waits until its members are silent this long. By then leases have expired.
 _RECENT_S: Final = 60.0  # It does not wait for acks that are older.
 _EXIT_CONNECTS: Final = 3  # Nor after so many connects in a row have failed without a timeout: its members are gone.
 _current: Final[ContextVar["Resumer | None"]] = ContextVar("resumer", default=None)
@@ -109,7 +109,7 @@ class Resumer:
         self._verdicts: deque[tuple[LeaseChannel, int, Verdict, str]] = deque()  # For the thread to send.
         self._too_late: set[str] = set()  # The messages that were logged as such.
         self._needed_until_s = 0.0  # The thread keeps the exclusive queues until the framework has reconnected.
-        self._connected_at_s = -math.inf  # The last response, or the last frame of a lost connection.
+        self._heard_at_s = -math.inf  # The last response, refused connect, or frame of a lost connection.
         self._refusals = self._failed_connects = 0
         self._is_closing = self._has_exited = False
         if self.silence_s > _SILENCE_S_SAFE:
@@ -154,7 +154,7 @@ class Resumer:
                 return
             self._lost.append(channel)
             self._needed_until_s = math.inf
-            self._connected_at_s = max(self._connected_at_s, monotonic() - silent_s)
+            self._heard_at_s = max(self._heard_at_s, monotonic() - silent_s)
             if self._thread is None:
                 self._thread = threading.Thread(target=self._run, name="sybline resume", daemon=True)
                 self._thread.start()
@@ -171,7 +171,7 @@ class Resumer:
         self._wake.set()
         if thread is not None:
             is_needed = monotonic() - self.leases.settled_at_s < _RECENT_S
-            tried_s = monotonic() - max(self._connected_at_s, self.leases.settled_at_s)
+            tried_s = monotonic() - self._heard_at_s
             thread.join(max(_POLL_S, _EXIT_S - tried_s) if is_needed else _POLL_S)
             if is_needed and (thread.is_alive() or self._has_exited):
                 log.warning("No member has confirmed the last acks of this worker, so those jobs may run again")
@@ -195,6 +195,8 @@ class Resumer:
                 self._on_refusal(error)
             if send.connect_timeouts:  # A login waits for an election.
                 self._failed_connects = 0
+            elif self._failed_connects:  # The members are down, so an election is still to come.
+                self._heard_at_s = monotonic()
             with self._lock:
                 self._has_exited |= self._is_closing and self._failed_connects >= _EXIT_CONNECTS
                 if self._has_exited or not self._lost:
@@ -247,7 +249,7 @@ class Resumer:
             if delivery is not None:
                 settle = partial(self._queue_verdict, connection.channel, delivery[0])
                 self.leases.receive(connection.channel, delivery[1], settle, is_resumed=True)
-        self._refusals, self._connected_at_s = 0, monotonic()
+        self._refusals, self._heard_at_s = 0, monotonic()
         if resumed:
             log.info("This worker has resumed %d unacked jobs on a new connection", resumed)
         if lost:

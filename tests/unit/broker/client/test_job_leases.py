@@ -134,14 +134,25 @@ def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(
     thread.join()
 
 
-@pytest.mark.parametrize(("acked_s_ago", "wait_s"), [(6, 10), (0, 15)])
-def test_exiting_worker_counts_its_wait_from_the_last_frame_or_a_later_ack(
-    new_channel, monkeypatch, acked_s_ago, wait_s
-):
+@pytest.mark.parametrize(("silent_s", "wait_s"), [(5, 10), (40, 1)])
+def test_exiting_worker_counts_its_wait_from_the_last_frame(new_channel, monkeypatch, silent_s, wait_s):
     monkeypatch.setattr(job_resuming, "monotonic", lambda: 100.0)
     resumer = Resumer(read_resume_options(None, None), pytest.fail)
     resumer._thread = thread = Mock()
-    resumer.leases.settled_at_s = 100.0 - acked_s_ago
-    resumer.lose(new_channel(), silent_s=5)
+    resumer.leases.settled_at_s = 100.0
+    resumer.lose(new_channel(), silent_s)
     resumer.close()
     thread.join.assert_called_once_with(wait_s)
+
+
+def test_exiting_worker_waits_for_the_election_after_a_long_outage(new_channel, monkeypatch):
+    monkeypatch.setattr(job_resuming, "monotonic", lambda: 100.0)
+    resumer = Resumer(read_resume_options(None, None), Mock(side_effect=[ConnectionRefusedError, SystemExit]))
+    monkeypatch.setattr(job_resuming, "_PAUSE_S", 0)
+    resumer._thread = thread = Mock()
+    resumer.leases.settled_at_s = 100.0
+    resumer.lose(new_channel(), silent_s=90)
+    with pytest.raises(SystemExit):
+        resumer._run()
+    resumer.close()
+    thread.join.assert_called_once_with(15)
