@@ -2,7 +2,7 @@
 
 `make test SUITE=e2e-shop` runs this.
 The Kubernetes tutorial's commands install it, or update it after the upgrade. A task of three minutes runs during the
-upgrade and the deployment. The workers' logs show how often each task ran.
+upgrade, the deployment and the restart. The workers' logs show how often each task ran.
 """
 
 import json
@@ -67,6 +67,8 @@ class Shop:
         objects = list(yaml.safe_load_all((ROOT / "examples/django-shop/kubernetes/shop.yaml").read_text()))
         specs = {each["kind"]: each["spec"] for each in objects}
         specs["SyblineCluster"]["image"] = EXTRAS["release"]
+        # As in the shop of 0.10.0, whose members cannot resume the export.
+        specs["SyblineCluster"]["amqp"]["drainSeconds"] = 240
         user = specs["SyblineUser"]
         names = [*user["celery"], "shop/*"]
         user.update(consume=user.pop("celery"), publish=names, configure=names)
@@ -119,7 +121,8 @@ class Shop:
         return self.kube.kubectl("exec", "customers", "--container=worker", "--", "celery", "--app=shop", *words)
 
     def restart_members(self) -> None:
-        self._roll_members({"podTemplate": {"env": [{"name": "RESTARTED", "value": "1"}]}})
+        with self._exporting("restart"):
+            self._roll_members({"podTemplate": {"env": [{"name": "RESTARTED", "value": "1"}]}})
 
     def _roll_members(self, change: Json) -> None:
         before = set(self.life.uids().values())
