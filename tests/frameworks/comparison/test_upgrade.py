@@ -91,7 +91,6 @@ async def neighbours(side: Side) -> None:
 
 
 async def revocations(side: Side) -> None:
-    side.environment["CELERY_WORKER_REVOKE_EXPIRES"] = "0"  # This gives the behaviour of 0.9.0.
     address, command = side.cluster.addresses[0], WORKER.replace("upgrade_app", "revoking_app").split()
     right = accounts.Right(action="SubmitBatchedMessages", allow=["reply.celery.pidbox/*"])
     await ask(address, "Accounts.PutRole", accounts.PutRoleRequest(name="replier", rights=[right]))

@@ -40,6 +40,7 @@ def setup(
     spread_unknown: bool | None = None,
     silence_timeout: "float | str | timedelta | None" = None,
     resume_grace: "float | str | timedelta | None" = None,
+    revocation_reach: "float | str | timedelta | None" = None,
 ) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
@@ -56,12 +57,15 @@ def setup(
         silence_timeout: Seconds after which a worker leaves a silent member, over `amqp://`. Default: 5.
         resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset, over `amqp://`.
             The tasks of a killed worker return so much later. Default: 0.
+        revocation_reach: Seconds for which a revocation also covers the tasks that are sent after it. Default and
+            maximum: three hours.
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
         ValueError: `history` is no such duration, or another option has a wrong name or value.
     """
     from sybline.celery.application.installation import set_up
+    from sybline.celery.revocations.records import read_reach_s
     from sybline.client.job_resuming import read_resume_options
     from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
     from sybline.jobs.support import read_history_ms
@@ -74,6 +78,7 @@ def setup(
         "sybline_spread_unknown": spread_unknown,
         "sybline_silence_s": resuming.silence_s,
         "sybline_grace_s": None if resume_grace is None else resuming.grace_s,
+        "sybline_reach_s": read_reach_s(revocation_reach),
     }
     set_up(app)
     for name, value in for_workers.items():

@@ -78,6 +78,15 @@ def to_seconds(value: object) -> object:
     return value if milliseconds is None else milliseconds / 1000
 
 
+def read_seconds(name: str, value: object, least: float, most: float) -> float:
+    """Return the seconds of an option that is a number, a timedelta or a duration string, or raise ValueError."""
+    seconds = to_seconds(value)
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not least <= seconds <= most:
+        bounds = f"at least {least:g}" if most == math.inf else f"from {least:g} to {most:g}"
+        raise ValueError(f"{name} must be {bounds} seconds, or None, not {value!r}")
+    return seconds
+
+
 def write_duration(milliseconds: int) -> str:
     """Return the exact text of a duration, in the largest unit that divides it."""
     unit = next(unit for unit, length in _UNITS_MS.items() if milliseconds % length == 0)

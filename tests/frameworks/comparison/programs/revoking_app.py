@@ -1,6 +1,7 @@
 """Revocations that must not stop later tasks."""
 
 from contextlib import suppress
+from inspect import signature
 
 import amqp
 from celery import Celery
@@ -9,7 +10,8 @@ from observing import BROKER_URL, note
 import sybline.celery
 
 app = Celery("revoking_app", broker=BROKER_URL, broker_connection_timeout=60)
-sybline.celery.setup(app)
+OPTIONS = {"revocation_reach": 0}  # This gives the behaviour of 0.9.0.
+sybline.celery.setup(app, **{k: v for k, v in OPTIONS.items() if k in signature(sybline.celery.setup).parameters})
 
 
 @app.task
@@ -18,8 +20,8 @@ def work(name):
 
 
 def send(name, **stamps):
-    (signature := work.s(name)).stamp(**stamps)
-    signature.delay()
+    (call := work.s(name)).stamp(**stamps)
+    call.delay()
 
 
 def revoke():

@@ -10,9 +10,11 @@ from urllib.parse import quote
 
 import pytest
 from amqp import Message
+from celery import Celery
 from kombu import Connection
 from kombu.exceptions import EncodeError
 
+import sybline.celery
 from sybline.celery.revocations import records
 from sybline.celery.revocations.stream import open_stream
 from sybline.celery.revocations.worker import RevokedTasks
@@ -53,18 +55,31 @@ def test_stamp_from_the_command_line_covers_only_its_value() -> None:
 
 
 @pytest.mark.parametrize(
-    ("expires_s", "later_s", "is_covered"),
-    [(60, 0, True), (60, 60, True), (60, 61, False), (0, 0, True), (0, 1, False), (86_400, 10_801, False)],
+    ("reach", "later_s", "is_covered"),
+    [
+        (60, 0, True),
+        ("1m", 60, True),
+        (60, 61, False),
+        (0, 0, True),
+        (0, 1, False),
+        (None, 10_800, True),
+        (None, 10_801, False),
+    ],
 )
-def test_celerys_setting_says_which_later_tasks_are_covered(
-    expires_s, later_s, is_covered, monkeypatch, caplog
-) -> None:
-    monkeypatch.setattr("celery.worker.state.REVOKE_EXPIRES", expires_s)
-    step, request = RevokedTasks(Mock()), Mock(id="report", request_dict={})
+def test_only_the_reach_says_which_later_tasks_are_covered(reach, later_s, is_covered, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("celery.worker.state.REVOKE_EXPIRES", 3)
+    sybline.celery.setup(app := Celery(set_as_current=False), revocation_reach=reach)
+    step, request = RevokedTasks(Mock(app=app)), Mock(id="report", request_dict={})
     step._on_record(b'1000\n"report"')
     request.message.properties = {"timestamp": 1000 + later_s}
     assert step.covers(request) == is_covered
-    assert ("CELERY_WORKER_REVOKE_EXPIRES" in caplog.text) == (is_covered and later_s > 0)
+    assert ("revocation_reach" in caplog.text) == (is_covered and later_s > 0)
+
+
+@pytest.mark.parametrize("reach", [-1, "4h", "soon", True])
+def test_invalid_reach_is_rejected(reach) -> None:
+    with pytest.raises(ValueError, match="revocation_reach must be from 0 to 10800 seconds"):
+        sybline.celery.setup(Celery(set_as_current=False), revocation_reach=reach)
 
 
 @pytest.mark.slow

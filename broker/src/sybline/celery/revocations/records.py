@@ -12,9 +12,17 @@ from typing import Any, Final
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps
 
+from sybline.util.durations import read_seconds
+
 KEYS_MAX: Final = 250_000  # In a worker's memory. A full stream has fewer of Celery's ids.
-REUSE_AFTER_S: Final = 10_800  # A task that is sent later runs, however long Celery itself remembers a revocation.
+# The default and the most of `revocation_reach`. Celery's own setting must not change it: 0.10.0 has promised this time.
+REUSE_AFTER_S: Final = 10_800
 _KEYS_PER_RECORD: Final = 1_000
+
+
+def read_reach_s(revocation_reach: object) -> float | None:
+    """Return for how long an application wants a revocation to cover later tasks, or raise ValueError."""
+    return None if revocation_reach is None else read_seconds("revocation_reach", revocation_reach, 0, REUSE_AFTER_S)
 
 
 def keys_of_command(command: str, arguments: Mapping[str, Any]) -> list[str]:

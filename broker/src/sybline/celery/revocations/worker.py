@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from celery import bootsteps
-from celery.worker import state
 from celery.worker.consumer import Control
 from kombu.common import ignore_errors
 from kombu.utils.json import dumps
@@ -24,7 +23,7 @@ _ATTEMPTS: Final = 10
 _RANDOM_ID: Final = re.compile(r"\w{8}-\w{4}-4\w{3}-\w{4}-\w{12}")  # Celery's own, which are never reused.
 _LATER_TEXT: Final = (
     "Discarding the task %s[%s], which was sent %d s after its id or stamp was revoked. A revocation covers later "
-    "tasks for %d s; CELERY_WORKER_REVOKE_EXPIRES can shorten that time."
+    "tasks for %d s; revocation_reach in setup can shorten that time."
 )
 log = logging.getLogger(__name__)
 
@@ -82,7 +81,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             return False
         sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
         revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._unstored, self._stored))
-        reach_s = min(state.REVOKE_EXPIRES, REUSE_AFTER_S)
+        reach_s = getattr(self._consumer.app, "sybline_reach_s", REUSE_AFTER_S)
         if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
             if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and dumps(request.id) in self._stored:
                 return True
