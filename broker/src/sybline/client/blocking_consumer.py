@@ -231,7 +231,7 @@ class BlockingConsumer:
                     return None
                 continue
             if isinstance(message, Message):
-                if message._has_lease_ended():
+                if not message._try_to_start():
                     self._loop.call(message._discard)
                 elif not self._is_stopped:
                     return BlockingMessage(self._loop, message, self)

@@ -97,6 +97,7 @@ class ConsumeStream:
         self.lease_s = math.inf  # The effective consumer timeout.
         self.max_attempts = 1.0  # Members before 0.11.0 report neither, so any attempt may be the last.
         self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
+        self.timely_start_s = -math.inf  # When the program last got a message within its lease.
         self.skipped = 0  # Prefetched messages that the program never got.
         self.ends_for_skips = False  # Only they have caused its resume.
         self.on_expired: Callable[[float], None] | None = None  # Called with `lease_s` if skipping uses up attempts.
@@ -225,6 +226,7 @@ class ConsumeStream:
         if self.failures is None and len(moved) < len(kept):  # A silent member has delivered a nacked one again.
             successor.is_ending.set()  # The next resume requeues it.
         successor.has_groups, successor.max_attempts = self.has_groups, self.max_attempts
+        successor.timely_start_s = self.timely_start_s
         successor.redelivered = {id_: count for id_, count in self.redelivered.items() if id_ in kept}
         self._moved, self.successor = moved, successor
         self._notify_progress()
@@ -318,9 +320,10 @@ class ConsumeStream:
         self._responses += 1
         self.acks_affect_publishes = response.acks_affect_publishes
         self._acks_affect_other_keys = response.acks_affect_other_keys
+        if response.consumer_timeout_ms:  # An earlier limit still holds for the messages that came with it.
+            earlier = self.max_attempts if self.lease_s < math.inf else math.inf
+            self.max_attempts = min(earlier, response.max_attempts or math.inf)
         self.lease_s = response.consumer_timeout_ms / 1000 or math.inf
-        if response.consumer_timeout_ms:
-            self.max_attempts = response.max_attempts or math.inf
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
             return

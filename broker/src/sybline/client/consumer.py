@@ -89,7 +89,7 @@ class Consumer:
                 if stream.is_suspended:  # Another consumer may have it by now.
                     subscription.messages.appendleft(message)
                     break
-                if not message._has_lease_ended():
+                if message._try_to_start():
                     message._consumer = self
                     return message
                 message._discard()

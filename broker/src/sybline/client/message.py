@@ -1,6 +1,7 @@
 """A message that an asyncio consumer has received, and its ack, nack and reject."""
 
 import asyncio
+import math
 import time
 from collections.abc import Generator
 from functools import partial
@@ -53,7 +54,9 @@ class Message(Delivered):
 
     __slots__ = ("_consumer", "_is_held", "_received_s", "_request", "_stream")
 
-    def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo, received_s: float) -> None:
+    def __init__(
+        self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo, received_s: float = math.inf
+    ) -> None:
         self.id = id_
         self.body = body
         self._info = info
@@ -76,20 +79,29 @@ class Message(Delivered):
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
 
-    def _has_lease_ended(self) -> bool:
-        """Return whether a prefetched message must not be handed out. If so, call `_discard`."""
+    def _try_to_start(self) -> bool:
+        """Return whether a prefetched message is handed out now. If not, call `_discard`."""
         stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
-            return self.is_lost
-        if self.failures + 1 >= stream.max_attempts:  # If it were skipped, it could become a dead letter without a run.
-            return self.is_lost and not stream.ends_for_skips  # Nor may the skipping of others drop it.
-        return (
-            stream.is_over
-            or read_lease_clock_s() - self._received_s >= stream.lease_s
-            or self.id not in stream.held  # The program has acked an earlier delivery.
-            or (self.id in stream.redelivered and stream.redelivered[self.id] > self.deliveries)
-            or stream.successor is not None  # A resume has not kept it.
-        )
+            return not self.is_lost
+        now_s = read_lease_clock_s()
+        is_late = now_s - self._received_s >= stream.lease_s
+        is_last_attempt = self.failures + 1 >= stream.max_attempts
+        # A program that polls less often than its timeout is late for every delivery, and would never get a message.
+        waited_for_poll = is_late and stream.timely_start_s < self._received_s
+        if is_last_attempt or waited_for_poll:  # If it were skipped, it might never run.
+            starts = not self.is_lost or stream.ends_for_skips  # Nor may the skipping of others drop it.
+        else:
+            starts = not (
+                is_late
+                or stream.is_over
+                or self.id not in stream.held  # The program has acked an earlier delivery.
+                or (self.id in stream.redelivered and stream.redelivered[self.id] > self.deliveries)
+                or stream.successor is not None  # A resume has not kept it.
+            )
+        if starts and not is_late:
+            stream.timely_start_s = now_s
+        return starts
 
     def _discard(self) -> None:
         self._find_owning_stream()[0].discard_expired(self.id, self.deliveries)

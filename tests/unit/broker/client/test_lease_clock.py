@@ -65,3 +65,29 @@ async def test_skipping_drops_no_message_on_its_last_attempt(api, broker, monkey
         first = await anext(slow)
         await wait_for(lambda: first.is_lost, what="the resume")
         assert (first.body, (await anext(slow)).body) == (b"1", b"2")
+
+
+@pytest.mark.parametrize(
+    ("options", "ttl"),
+    [({"message_ttl_ms": "4s"}, None), ({}, 4), ({"max_messages": 9, "overflow": "drop_oldest"}, None)],
+    ids=["ttl of the queue", "ttl of the message", "drop_oldest"],
+)
+async def test_prefetched_message_that_might_not_return_still_runs(api, broker, monkeypatch, options, ttl):
+    await broker.create_queue("jobs", consumer_timeout_ms="5s", **options)
+    await broker.publish_many("jobs", [b"1", b"2"], ttl=ttl)
+    async with broker.consume("jobs", prefetch=2) as slow:
+        await wait_for(lambda: slow.subscription.begin() or len(slow.subscription.messages) == 2, what="the prefetch")
+        await (await anext(slow)).ack()
+        pass_time(api, monkeypatch, 6)
+        assert (message := await slow.receive(0)) is not None
+        assert (message.body, message.deliveries) == (b"2", 1)
+
+
+async def test_program_that_polls_less_often_than_its_timeout_gets_its_messages(api, broker, monkeypatch):
+    await broker.create_queue("jobs", consumer_timeout_ms="5s")
+    await broker.publish_many("jobs", [b"1", b"2"])
+    async with broker.consume("jobs", prefetch=2) as rare:
+        await wait_for(lambda: rare.subscription.begin() or len(rare.subscription.messages) == 2, what="the prefetch")
+        pass_time(api, monkeypatch, 6)
+        assert [(message := await rare.receive(0)) and message.body for _ in range(2)] == [b"1", b"2"]
+        assert message.deliveries == 1

@@ -393,7 +393,7 @@ class ConsumeStream:
             response.acks_affect_other_keys = machine.shares_state_with_other_keys(consumer.key)
         if consumer.unacked and self._is_resumable:
             response.consumer_timeout_ms = consumer.timeout_ms
-            response.max_attempts = machine.attempts_before_dead_letter(consumer.key)
+            response.max_attempts = machine.attempts_before_removal(consumer.key)
         if self._session is not None:
             response.session.CopyFrom(self._session)
             self._session = None

@@ -109,12 +109,14 @@ class DeliveryReads:
         """Like `consumer_timeout_ms`, for consumers other than those of AMQP, which have had it for longer."""
         return self.consumer_timeout_ms(queue) if self._state.version >= versions.CONSUMER_TIMEOUTS else 0
 
-    def attempts_before_dead_letter(self, queue: QueueKey) -> int:
-        """Return how many expired leases can make a message a dead letter, or 0 if it is always requeued (N-3)."""
-        found = self._state.queues.get(queue)
-        if found is None or not found.has_dead_letter_target:
+    def attempts_before_removal(self, queue: QueueKey) -> int:
+        """Return after how many expired leases a message may leave its queue, or 0 if it is always delivered again."""
+        if (found := self._state.queues.get(queue)) is None:
             return 0
-        return requeuing.delivery_limit(self._state, found) or 0
+        has_ttls = found.marked is not None and (found.marked.expiries.messages or found.marked.overdue.messages)
+        if has_ttls or found.options.overflow == "drop_oldest":
+            return 1
+        return (requeuing.delivery_limit(self._state, found) or 0) if found.has_dead_letter_target else 0
 
     def fetch_lease_ms(self, queue: QueueKey, setting_ms: int) -> int:
         """Return how long a fetch leases a message: `queues.lease_s`, or a shorter consumer timeout."""
