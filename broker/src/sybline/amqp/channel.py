@@ -141,7 +141,7 @@ class AmqpChannel:
             self._set_slots(method)
         elif isinstance(method, methods.QueueDeclare) and method.queue == ORPHANS_QUEUE:
             self._orphans.poll(method)
-        elif isinstance(method, methods.QueueDeclare) and method.queue == CAPABILITY_QUEUE:
+        elif isinstance(method, methods.QueueDeclare) and _asks_for_capability(method):
             self._report_capability(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
@@ -162,8 +162,9 @@ class AmqpChannel:
         client, queues = self._client, QueueMethods(self._client)
         receiving = ConsumeMethods(client, self.number, self.consumers, queues, self._content)
         resumption = ChannelResumption(client, self.consumers, receiving)
+        resumes = RESUME_QUEUE if client.worker_token else None  # For any other client, this is a queue's name.
         return {
-            methods.QueueDeclare: lambda each: (resumption if each.queue == RESUME_QUEUE else queues).declare(each),
+            methods.QueueDeclare: lambda each: (resumption if each.queue == resumes else queues).declare(each),
             methods.QueueBind: queues.bind,
             methods.QueueUnbind: queues.unbind,
             methods.QueuePurge: queues.purge,
@@ -176,7 +177,7 @@ class AmqpChannel:
             methods.BasicQos: receiving.qos,
             methods.BasicConsume: receiving.consume,
             methods.BasicCancel: receiving.cancel,
-            methods.BasicGet: lambda each: (resumption if each.queue == RESUME_QUEUE else receiving).get(each),
+            methods.BasicGet: lambda each: (resumption if each.queue == resumes else receiving).get(each),
             methods.BasicRecover: self._recover,
             methods.BasicRecoverAsync: self._recover,
             methods.ConfirmSelect: self._select_confirms,
@@ -452,3 +453,8 @@ async def _handle_channel_flow(method: methods.ChannelFlow) -> methods.ChannelFl
 
 async def _handle_access_request(_: methods.AccessRequest) -> methods.AccessRequestOk:
     return methods.AccessRequestOk(ticket=1)
+
+
+def _asks_for_capability(method: methods.QueueDeclare) -> bool:
+    """Without the argument, the declaration is that of a queue, because gRPC can create one of that name."""
+    return method.queue == CAPABILITY_QUEUE and method.arguments.get("capability") is not None

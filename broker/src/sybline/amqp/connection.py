@@ -20,7 +20,7 @@ from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.amqp_codec.extensions import NOTICES_PROPERTY, PING_CAPABILITY
 from sybline.amqp_codec.frames import CHANNEL_FRAMES, HEARTBEAT, HEARTBEAT_FRAME, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
@@ -263,7 +263,7 @@ class AmqpConnection:
         if may_miss_ping or (timeout_s and self._idle_s + self._tick_s > timeout_s / 2):
             wire.reply(HEARTBEAT)
             self._idle_s = 0.0
-        if self._answers_pings:
+        if self._answers_pings and self.client.properties.get(NOTICES_PROPERTY):
             self.intake.report_upload()
         wire.has_read = wire.has_written = False
         if timeout_s and self._silent_s >= 2 * timeout_s:

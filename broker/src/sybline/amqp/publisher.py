@@ -23,7 +23,7 @@ from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import (
     DUPLICATE_TEXT,
     NACK_REASON_CODE,
-    NACK_REASONS_PROPERTY,
+    NOTICES_PROPERTY,
     RETURN_DUPLICATE_HEADER,
 )
 from sybline.amqp_codec.fields import decode_table, encode_table
@@ -344,12 +344,7 @@ class AmqpPublisher:
                 self._send_basic_return(message, CLAIM_DENIED, join_properties({"headers": fields}))
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
-            if (
-                message.producer
-                and message.tag
-                and origin.is_open
-                and self._client.properties.get(NACK_REASONS_PROPERTY)
-            ):
+            if message.producer and message.tag and origin.is_open and self._client.properties.get(NOTICES_PROPERTY):
                 text = rejection_error(rejected).text.encode()[:_REPLY_TEXT_BYTES_MAX].decode(errors="ignore")
                 self._send_basic_return(structs.replace(message, body=b""), text, code=NACK_REASON_CODE)
             origin.nack(message.tag)

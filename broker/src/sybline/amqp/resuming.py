@@ -11,7 +11,7 @@ from sybline.amqp.context import Client
 from sybline.amqp.locks import take_over_queue
 from sybline.amqp.receiving import ConsumeMethods
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import RESUME_CAPABILITY, RESUME_QUEUE
+from sybline.amqp_codec.extensions import RESUME_QUEUE
 from sybline.delivery.consumer import merge_ranges
 from sybline.delivery.resumption import ConsumerResumeState
 from sybline.service.amqp_model.errors import precondition_failed
@@ -30,8 +30,6 @@ class ChannelResumption:
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
         """Make the channel's deliveries resumable, release some of them, and take over earlier connections."""
         client, consumers, arguments = self._client, self._consumers, method.arguments
-        if not client.worker_token:
-            raise precondition_failed(f"{RESUME_QUEUE} needs the client property {RESUME_CAPABILITY}")
         if unknown := arguments.keys() - {"grace", "release", "connections"}:
             raise precondition_failed(f"{RESUME_QUEUE} takes grace, release and connections, not {min(unknown)}")
         grace_ms = arguments.get("grace", round(client.resume_grace_s * 1000))

@@ -30,7 +30,8 @@ UPGRADES_CAPABILITY: Final = "sybline.upgrades"  # The member knows the next nam
 # Its declaration counts one message if the cluster now has the argument `capability`, as after an upgrade.
 CAPABILITY_QUEUE: Final = "amq.sybline.capability"
 # For a client with this property, a basic.return with the next code and the reason precedes a numbered message's nack.
-NACK_REASONS_PROPERTY: Final = "sybline.nack-reasons"
+# If it pings, it also gets connection.unblocked during a slow upload.
+NOTICES_PROPERTY: Final = "sybline.notices"
 NACK_REASON_CODE: Final = 506
 # The member knows the next name. A worker's client property of this name is a table: its secret `worker`, and the
 # number of the `connection`.

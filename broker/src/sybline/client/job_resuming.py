@@ -21,7 +21,7 @@ from sybline.amqp_codec import extensions
 from sybline.client.job_failover import Send, SendTimeoutError
 from sybline.client.job_leases import LeaseChannel, Verdict, WorkerLeases
 from sybline.jobs.endings import flags_of
-from sybline.util.durations import to_seconds
+from sybline.util.durations import read_seconds
 
 SILENCE_S: Final = 5.0  # The leases of a hung member have at least 11 s left, and a proxy may lead to it again.
 _SILENCE_S_MIN: Final = 3.0  # A member sends a heartbeat every two seconds.
@@ -49,16 +49,11 @@ class ResumeOptions(NamedTuple):
 
 def read_resume_options(silence_timeout: object, resume_grace: object) -> ResumeOptions:
     """Return the options, or raise ValueError."""
-
-    def read(name: str, value: object, least: float, most: float) -> float:
-        seconds = to_seconds(value)
-        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not least <= seconds <= most:
-            bounds = f"at least {least:g}" if most == math.inf else f"from {least:g} to {most:g}"
-            raise ValueError(f"{name} must be {bounds} seconds, or None, not {value!r}")
-        return seconds
-
-    silence_s = None if silence_timeout is None else read("silence_timeout", silence_timeout, _SILENCE_S_MIN, math.inf)
-    grace_s = 0.0 if resume_grace is None else read("resume_grace", resume_grace, 0, limits.RESUME_GRACE_S_MAX)
+    silence_s, grace_s = None, 0.0
+    if silence_timeout is not None:
+        silence_s = read_seconds("silence_timeout", silence_timeout, _SILENCE_S_MIN, math.inf)
+    if resume_grace is not None:
+        grace_s = read_seconds("resume_grace", resume_grace, 0, limits.RESUME_GRACE_S_MAX)
     return ResumeOptions(silence_s, grace_s)
 
 
@@ -66,7 +61,7 @@ def new_client_properties() -> dict[str, object]:
     """Return what a new connection tells its member. Within `Resumer.connecting`, that includes its worker."""
     resumer = _current.get()
     identity = {} if resumer is None else {extensions.RESUME_CAPABILITY: resumer.identify_connection()}
-    return {extensions.PING_CAPABILITY: True, extensions.NACK_REASONS_PROPERTY: True, **identity}
+    return {extensions.PING_CAPABILITY: True, extensions.NOTICES_PROPERTY: True, **identity}
 
 
 class RefusedError(Exception):

@@ -1,10 +1,11 @@
 """The header with which any AMQP client can resend a message without storing a copy (T-15), and pings."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from tests.support.amqp import HEARTBEAT, Amqp, Channel, serving_amqp
+from tests.support.amqp import HEARTBEAT, Amqp, Channel, body_frames, header_frame, serving_amqp
 from tests.support.waiting import wait_for
 
 HEADER = "x-sybline-sequence"
@@ -76,6 +77,23 @@ async def test_member_answers_heartbeats_only_on_request(has_asked: bool) -> Non
         (client := await amqp.connect(properties={"sybline.ping": has_asked})).write(HEARTBEAT)
         await client.channel()
         assert client.heartbeats == has_asked
+
+
+@pytest.mark.parametrize("has_asked", [True, False])
+async def test_member_reports_a_slow_upload_only_on_request(has_asked: bool, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.amqp.connection._TICK_S_MAX", 0.01)
+    properties = {"sybline.ping": True, "sybline.notices": has_asked, "capabilities": {"connection.blocked": True}}
+    async with serving_amqp() as amqp:
+        channel = await amqp.channel(properties=properties)
+        channel.send("basic.publish", routing_key="q")
+        channel.client.write(header_frame(channel.number, 100))
+        for _ in range(9):
+            await asyncio.sleep(0.02)
+            channel.client.write(body_frames(channel.number, bytes(10)))
+        await channel.client.channel()
+        assert {each.name for each in channel.client.control.inbox} == (
+            {"connection.unblocked"} if has_asked else set()
+        )
 
 
 async def test_long_batch_is_committed_16_at_a_time(monkeypatch) -> None:

@@ -8,6 +8,7 @@ from msgspec import structs
 
 from sybline.amqp import connection, grace
 from sybline.state_machine import commands as c
+from tests.support import python_client
 from tests.support.amqp import Amqp, Channel, Method, serving_amqp
 from tests.support.api_server import ADMIN
 from tests.unit.broker.amqp.steps import (
@@ -219,4 +220,13 @@ async def test_invalid_argument_closes_the_channel(member: Amqp, arguments: dict
 async def test_invalid_or_repeated_identity_is_rejected(member: Amqp, identity: object) -> None:
     await connect(member, 0)
     assert ending(await (await member.dial()).log_in(properties={"sybline.resume": identity})) == ("connection", 530)
-    assert ending(await (await member.channel()).ask("queue.declare", queue=RESUME)) == ("channel", 406)
+
+
+@pytest.mark.parametrize("name", [RESUME, "amq.sybline.capability"])
+async def test_plain_client_reaches_a_queue_with_the_name_of_an_extension(member: Amqp, name: str) -> None:
+    async with python_client.connect(member.api) as broker:
+        await broker.create_queue(name)
+        await broker.publish(name, b"job")
+    channel = await member.channel()
+    assert (await channel.call("queue.declare", queue=name, passive=True))["message_count"] == 1
+    assert (await channel.call("basic.get", queue=name)).body == b"job"
