@@ -82,7 +82,7 @@ def test_a_job_whose_only_pod_is_stuck_fails_at_its_deadline(kube: Kube) -> None
     "cause", ["has created no Job", "spec.backup.suspend", "orders-backup-2 has not ended", "quota"]
 )
 def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -> None:
-    is_failure = cause in ("has created no Job", "quota")  # Release 0.10.0 promised True in the other cases.
+    is_failure = cause in ("has created no Job", "quota")
     start(kube, suspend="suspend" in cause)
     end_job(kube, JOB, "backup", RESULT)
     if "not ended" in cause:
@@ -95,7 +95,7 @@ def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -
         kube.objects[f"{ROOT}/events/e"] = {"metadata": {"name": "e"}, "reason": "FailedCreate", "message": "quota"}
     assert reconcile_once(kube, at(10))["BackedUp"]["status"] == "True"
     missed = reconcile_once(kube, at(11))["BackedUp"]
-    assert (missed["status"], missed["reason"]) == (("False", "BackupsMissed") if is_failure else ("True", "Completed"))
+    assert (missed["status"], missed["reason"]) == ("True", "BackupsMissed" if is_failure else "Completed")
     assert cause in missed["message"]
     reconcile_once(kube, at(12))
     [event] = [each for each in kube.objects.values() if each.get("reason") == "BackupsMissed"]
@@ -104,6 +104,7 @@ def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -
         1,
         True,
     )
+    assert reconcile_once(kube, at(59))["Stalled"]["reason"] != "BackupsMissed"
     metrics = Metrics()
     metrics.clusters.update(("shop", "orders"), kube.objects[CLUSTER]["status"])
     [failing] = [each for each in metrics.clusters.collect() if each.name == "sybline_operator_backup_failing"]
@@ -126,6 +127,8 @@ def test_runs_before_a_change_of_the_schedule_were_not_missed(kube: Kube) -> Non
         ("0 3 ? * MON-FRI", "Europe/Berlin", "2026-01-02T02:00:00Z"),
         ("@every 1h30m", "UTC", "2026-01-01T03:00:00Z"),
         ("@every 15s", "UTC", at(2)),
+        ("@every 3600000ms", "UTC", "2026-01-01T02:00:00Z"),
+        ("@every 99999999999h", "UTC", None),
         ("0 0 30 2 *", "UTC", None),
     ],
 )

@@ -255,8 +255,8 @@ class Backups:
         text = "; ".join(filter(None, (text, missed.text)))
         if max_age_s and seconds_between(success["time"] if success else status["since"], self._now) > max_age_s:
             return Condition(CONDITION, False, Refusal.BACKUP_TOO_OLD, f"spec.backup.maxAge has passed, and {text}")
-        if missed.is_failure:
-            return Condition(CONDITION, False, Refusal.BACKUPS_MISSED, text)
+        if missed.is_failure:  # The alert goes by the reason. Released programs expect True while the backup is recent.
+            return Condition(CONDITION, bool(success), Refusal.BACKUPS_MISSED, text)
         if not success:
             return Condition(CONDITION, False, "NoBackupYet", text)
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))

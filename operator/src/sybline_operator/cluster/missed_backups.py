@@ -28,7 +28,7 @@ _NAMED: Final = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_UNIT_S: Final = {"h": 3_600, "m": 60, "s": 1}
+_UNIT_S: Final = {"h": 3_600, "m": 60, "s": 1, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _INTERVAL_S_MIN: Final = 60.0  # Kubernetes starts no more than one Job a minute.
 
 
@@ -50,9 +50,12 @@ def schedule_status(backup: Backup, before: Json | None, now: str) -> Json | Non
 def second_run_after(cron: str, time_zone: str, start: datetime) -> datetime | None:
     """Return when a CronJob is due for the second time after `start`, or None if it never is."""
     if cron.startswith("@every"):
-        parts = re.findall(r"(\d+\.?\d*|\.\d+)([hms])(?!s)", cron)
+        parts = re.findall(r"(\d+\.?\d*|\.\d+)([mnuµ]s|[hms])", cron)
         interval_s = sum(float(number) * _UNIT_S[unit] for number, unit in parts)
-        return start + 2 * timedelta(seconds=max(interval_s, _INTERVAL_S_MIN))
+        try:
+            return start + 2 * timedelta(seconds=max(interval_s, _INTERVAL_S_MIN))
+        except OverflowError:
+            return None
     try:
         runs = CronSim(_NAMED.get(cron, cron).replace("?", "*"), start.astimezone(ZoneInfo(time_zone)))
     except CronSimError:  # The API server rejects such a schedule too, unless it names a day such as 30 February.
