@@ -88,6 +88,7 @@ class Authority:
         curve: ec.EllipticCurve | None = None,
         key_usage: x509.KeyUsage | None = None,
         rsa_bits: int = 0,
+        extension: x509.ExtensionType | None = None,
     ) -> Pair:
         """Return a certificate of a member; `identity` "": of a client. Times count from now."""
         key = (
@@ -101,6 +102,8 @@ class Authority:
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         )
+        if extension is not None:
+            builder = builder.add_extension(extension, critical=False)
         if key_usage is not None:
             builder = builder.add_extension(key_usage, critical=True)
         certificate = self._sign(builder)

@@ -83,7 +83,10 @@ class ApiServer:
         self.relays_max = files_left // FILES_PER_RELAY
         self.port = port  # The actual port after `start`.
         self._health = HealthService(*_SERVICES)
-        self.engine, self.fallback_reason = select_engine(engine, may_relay=max_connections <= self.relays_max)
+        # The relay's OpenSSL would reject some client certificates that grpcio accepts.
+        self.requires_certificate = credentials is not None and credentials.requires_certificate
+        may_relay = max_connections <= self.relays_max and not self.requires_certificate
+        self.engine, self.fallback_reason = select_engine(engine, may_relay=may_relay)
         self._is_listening = False
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die

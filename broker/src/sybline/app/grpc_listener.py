@@ -16,7 +16,7 @@ def log_grpc_engine(settings: Settings, api: ApiServer) -> None:
     """Log the engine, and warn if it lacks the open files for its relays (ADR-0076)."""
     because = {"because": api.fallback_reason} if api.fallback_reason else {}
     log.info("grpc_engine", engine=api.engine.name, version=api.engine.version, **because)
-    if isinstance(api.engine, DirectGrpcioEngine):
+    if isinstance(api.engine, DirectGrpcioEngine) and not api.requires_certificate:
         log.warning(
             "grpc_relay_disabled_by_open_files",
             effect="an aged connection may interrupt the job of a Node worker that does not resume",

@@ -22,7 +22,7 @@ class GrpcCredentials:
         With `is_login` (certificate login is enabled), a client certificate is requested even if none is required.
         """
         self._current = current
-        self._requires_certificate = require_client_certificate
+        self.requires_certificate = require_client_certificate
         self._unless_required = ssl.CERT_OPTIONAL if is_login else ssl.CERT_NONE
         self._ciphers = _HTTP2_CIPHERS
         self._built: tuple[Pem, ssl.SSLContext] | None = None
@@ -40,12 +40,13 @@ class GrpcCredentials:
         return grpc.dynamic_ssl_server_credentials(
             _grpc_certificate_config(given),
             fetch_rotated_certificate,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
-            require_client_authentication=self._requires_certificate,
+            require_client_authentication=self.requires_certificate,
         )
 
     def for_relay(self) -> "GrpcCredentials":
-        """Return credentials that, like grpcio's own, request no optional certificate and accept RSA of 1,024 bits."""
-        own = GrpcCredentials(self._current, require_client_certificate=self._requires_certificate)
+        """Return credentials that, like grpcio's own, request no certificate and may have RSA of 1,024 bits."""
+        assert not self.requires_certificate, "the relay would admit clients without a certificate"
+        own = GrpcCredentials(self._current, require_client_certificate=False)
         own._ciphers += ":@SECLEVEL=1"  # Level 0 would also accept signatures with MD5.
         return own
 
@@ -57,7 +58,7 @@ class GrpcCredentials:
         """
         pem = self._current()
         if self._built is None or self._built[0] is not pem:
-            verify = ssl.CERT_REQUIRED if self._requires_certificate else self._unless_required
+            verify = ssl.CERT_REQUIRED if self.requires_certificate else self._unless_required
             context = build_listening_context(pem, TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, verify))
             context.set_alpn_protocols([ALPN_HTTP2])
             context.set_ciphers(self._ciphers)

@@ -107,7 +107,12 @@ class Site:
 
 @asynccontextmanager
 async def serving(
-    directory: Path, *, client_auth: str = "optional", metrics_need_certificate: bool = False, pair: Pair | None = None
+    directory: Path,
+    *,
+    client_auth: str = "optional",
+    metrics_need_certificate: bool = False,
+    pair: Pair | None = None,
+    **options: Any,
 ) -> AsyncIterator[Site]:
     ca = Authority()
     volume = SecretVolume(directory / "tls", pair or ca.issue(), ca)
@@ -116,7 +121,7 @@ async def serving(
     tls = MemberTls(plan, SystemClock())
     metrics = Metrics()
     metrics.watch_tls(tls.stores)
-    async with serving_api(credentials=tls.grpc_credentials()) as api:
+    async with serving_api(credentials=tls.grpc_credentials(), **options) as api:
         rest = RestApi(api.server.dispatch, origins=["*"], needs_certificate=client_auth == "required")
         rest.requests.open()
         app = build_app(
@@ -193,6 +198,14 @@ async def test_required_client_certificate_is_enforced(tmp_path: Path) -> None:
             '{"message":"a client certificate is required","reason":"FORBIDDEN"}',
         )
         assert (await site.get("/api/v1/info/isLeader", pair=site.ca.issue(identity="")))[0] == 200
+
+
+async def test_grpcio_accepts_the_client_certificates_that_it_always_has(tmp_path: Path) -> None:
+    """OpenSSL rejects a client's certificate whose Netscape extension names only servers."""
+    only_servers = x509.UnrecognizedExtension(x509.ObjectIdentifier("2.16.840.1.113730.1.1"), bytes.fromhex("03020640"))
+    async with serving(tmp_path, client_auth="required", engine="grpcio") as site:
+        assert await site.call(pair=site.ca.issue(identity="", extension=only_servers)) == "OK"
+        assert await site.call() == "UNAVAILABLE"
 
 
 async def test_metrics_can_require_a_client_certificate(tmp_path: Path) -> None:

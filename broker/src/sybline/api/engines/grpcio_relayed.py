@@ -38,9 +38,6 @@ class _RelayedContext:
     def peer(self) -> str:
         return self._wire.peer
 
-    def auth_context(self) -> dict[str, list[bytes]]:
-        return {"x509_pem_cert": [self._wire.read_certificate()]}
-
 
 class RelayedGrpcioEngine(PortEngine):
     """The `GrpcEngine` that accepts connections itself, and relays them to grpcio's server."""

@@ -13,7 +13,7 @@ EngineName: TypeAlias = Literal["auto", "nghttp2", "grpcio"]
 def select_engine(name: EngineName, *, may_relay: bool = True) -> tuple[GrpcEngine, str]:
     """Return (engine, fallback reason). The reason is "" unless `auto` had to fall back to grpcio.
 
-    `may_relay` says whether the open files suffice for grpcio's relays.
+    `may_relay` says whether the open files and the TLS settings allow grpcio's relays.
 
     Raises:
         EngineUnavailableError: nghttp2 was selected explicitly but cannot be used.
