@@ -36,15 +36,14 @@ def read_start(text: str, field: str) -> Start:
         raise invalid(field, "{} {}", TrustedText(field), TrustedText(error)) from error
 
 
-def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
+def read_options(call: Call, given: streams_pb2.StreamOptions, marks: HistoryMarks) -> ReadOptions:
     """Validate the options of a reader."""
     check_known_fields(given, "stream")
     start = read_start(given.start or "next", "start")
     number = stream_number_of(given.incarnation)
+    is_reconnect = given.reconnect and (bool(given.reader) or marks.may_have_lost_offset(call.headers))
     try:
-        return ReadOptions(
-            start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, number
-        )
+        return ReadOptions(start, given.reader, frozenset(given.filters), given.match_unfiltered, is_reconnect, number)
     except ValueError as error:
         raise invalid("stream", "{}", TrustedText(error)) from error
 
@@ -97,7 +96,7 @@ class StreamFetch:
         self._streams = services.streams
         self._call = call
         self._request = request
-        self._options = read_options(request.stream)
+        self._options = read_options(call, request.stream, services.marks)
         self._held = ExitStack()  # The memory of the response.
         call.on_done(self._held.close)
 

@@ -113,6 +113,10 @@ class HistoryMarks:
             return tag != self._tag
         return bool(incarnation and _may_be_our_client(headers) and self.find_forks())  # This one would have tagged it.
 
+    def may_have_lost_offset(self, headers: Mapping[str, str]) -> bool:
+        """Return whether a reconnect beyond the end shows a lost history. Other clients may repeat their own start."""
+        return _may_be_our_client(headers) or bool(self._log.configuration.origins)
+
     def find_forks(self) -> list[tuple[int, int]]:
         """Return the last index before each history that has its own ids, and its UID, oldest first."""
         configuration = self._log.configuration

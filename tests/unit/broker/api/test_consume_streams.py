@@ -14,6 +14,7 @@ from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueRun, Leas
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
 from sybline.v1 import streams_pb2 as pb
+from tests.support import python_client
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.streams import READ_S, Stream, bodies_of, frame, receive, stream
@@ -508,3 +509,16 @@ async def test_a_busy_member_confirms_an_ack_although_no_delivery_follows(
         ids, _ = await receive(consume, 1)
         await consume.write(pb.ConsumeRequest(done=pb.MessageRanges(ids=ids), credit=1))
         assert (await consume.read()).answered == 2
+
+
+async def test_stream_reader_that_repeats_a_start_beyond_the_end_begins_at_the_end(api: Api, client: Client) -> None:
+    async with python_client.connect(api) as broker:
+        await broker.create_queue("events", queue_type="stream")
+        await broker.publish("events", b"one")
+    options = pb.StreamOptions(start="1000")
+    for _ in range(2):
+        async with stream(client, "Consume") as consume:
+            await consume.write(pb.ConsumeRequest(queue="events", credit=1, stream=options))
+            progress = (await consume.read()).stream
+        assert progress.start_offset == 1
+        options.reconnect, options.incarnation = True, progress.incarnation

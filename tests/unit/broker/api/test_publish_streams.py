@@ -16,7 +16,7 @@ from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN
-from tests.support.streams import PRODUCER, READ_S, Stream, frame, stream
+from tests.support.streams import PRODUCER, READ_S, Stream, frame, publish_frame, stream
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.usefixtures("queue")
@@ -33,6 +33,14 @@ async def test_publisher_confirms_are_cumulative_and_messages_are_stored_in_orde
         assert await publish.read() is grpc.aio.EOF
         assert await publish.call.code() is grpc.StatusCode.OK
     assert [body for _, body in await client.fetch("q")] == [b"one", b"two", b"three"]
+
+
+async def test_frame_that_overtakes_another_call_is_resent_under_the_same_producer(api: Api, client: Client) -> None:
+    api.log.advance(1)
+    await publish_frame(client, frame(1, b"one"))
+    async with stream(client, "Publish") as publish:
+        await publish.write(frame(3, b"three"))
+        assert (await publish.fails_with())[0] is grpc.StatusCode.UNAVAILABLE
 
 
 async def test_frames_without_a_producer_id_stay_in_order_when_the_first_proposal_is_delayed(

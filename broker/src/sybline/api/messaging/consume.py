@@ -200,7 +200,7 @@ class ConsumeStream:
             self._consumers.resumes += 1
 
     async def _open_consumer(self, first: pb.ConsumeRequest, resumption: ConsumerResumeState | None) -> Consumer:
-        caller, options = self._call.caller, read_options(first.stream)
+        caller, options = self._call.caller, read_options(self._call, first.stream, self._marks)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
             if not check_history(self._call, first.queue, first.stream, self._marks) and resumption is not None:

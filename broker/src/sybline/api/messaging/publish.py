@@ -81,6 +81,7 @@ class PublishStream:
         self._frames_max = limits.FRAMES_IN_HAND_MAX
         self._frames_bytes = 0
         self._last = 0  # The sequence number of the last message that was read.
+        self._producer = b""
         self._confirmed = 0  # The sequence number of the last message that was confirmed.
         self._confirmer = Wakeup()
         self._reader = Wakeup()
@@ -224,6 +225,7 @@ class PublishStream:
         if len(request.producer) > PRODUCER_BYTES_MAX:
             text = "producer id of {} bytes exceeds the limit of {}"
             raise invalid("producer", text, len(request.producer), PRODUCER_BYTES_MAX)
+        self._producer = request.producer
         if not request.producer:
             return self._last + 1
         if not request.sequence or (self._last and request.sequence != self._last + 1):
@@ -292,9 +294,13 @@ class PublishStream:
             # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
             # could create duplicates.
             outcome = Rejected(outcome.reason, values=(self._confirmed, *outcome.values[1:]))
-        elif outcome.reason is Reason.FRAME_MISSING and int(outcome.values[0]) < int(outcome.values[1]):
+        elif (
+            outcome.reason is Reason.FRAME_MISSING
+            and int(outcome.values[0]) < int(outcome.values[1])
+            and not self._api_context.machine().has_published_in_this_term(self._call.caller, self._producer)
+        ):
             # A stream begins with the first unconfirmed frame. So its predecessor was confirmed in a history that is
-            # lost (T-17), and no resend would bring it.
+            # lost (T-17), and no resend would bring it. Within one term, it has only overtaken another call.
             outcome = Rejected(outcome.reason, values=(0, *outcome.values[1:]))
         return rejection_error(outcome)
 

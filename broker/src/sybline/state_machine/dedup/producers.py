@@ -97,6 +97,11 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         row = self._get(_producer_key(user, producer))
         return 0 if row is None else row.sequence
 
+    def last_frame_ms(self, user: str, producer: bytes) -> int:
+        """Return the log time of the newest frame, or 0 for an unknown producer."""
+        row = self._get(_producer_key(user, producer))
+        return 0 if row is None else row.last_ms
+
     def check_sequence(self, user: str, frame: EnqueueFrame) -> AnyReply | None:
         """Return the reply to a frame that was applied before or is out of order, or None if it is the next one."""
         row = self._get(_producer_key(user, frame.producer)) or ProducerRow(0, 0, [])

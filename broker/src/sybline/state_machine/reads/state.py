@@ -106,6 +106,12 @@ class StateReads:
         """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
         return self._state.producers.last_sequence(self._state.accounts.dedup_namespace_of(caller), producer)
 
+    def has_published_in_this_term(self, caller: Caller, producer: bytes) -> bool:
+        """Return whether a producer has stored a frame since the last election, which any lost history precedes."""
+        state = self._state
+        last_ms = state.producers.last_frame_ms(state.accounts.dedup_namespace_of(caller), producer)
+        return bool(state.term_starts) and 0 < state.term_starts[-1].now_ms < last_ms
+
     def vhost(self, number: int) -> VhostReads:
         """Return a read-only view of a virtual host, which is empty if the virtual host does not exist."""
         return VhostReads(self._state, number)
