@@ -98,12 +98,23 @@ async def test_burst_sends_and_saves_each_run_once_and_leaves_out_a_paused_entry
     monkeypatch.setattr(Record, "claim", claim)
     assert await site.runs_at(60, first, ticks=4) == 4
     assert sorted(applied) == {"none": ["a", "b"], "claim": ["a"], "send": ["a", "a", "b"]}[fault] + ["once", "z"]
-    assert fault == "send" or singles == ["job"]
+    assert fault == "send" or sorted(singles) == ["job", "once"]  # A burst would disable it after its task has run.
     assert await site.runs_at(90, second, first) == 4
     assert await site.runs_at(120, second, first) == 7
     for row in rows:
         row.refresh_from_db()
     assert ([each.total_run_count for each in rows], rows[3].enabled) == ([2, 2, 0, 0, 2], False)
+
+
+async def test_burst_saves_a_run_that_has_enqueued_no_task(site, monkeypatch):
+    monkeypatch.setattr("sybline.celery.beat.scheduler._BATCH_ENTRIES_MIN", 3)
+    rows, scheduler = [site.add(name) for name in "abc"], site.start(None, kind=site.stock)
+    await site.runs_at(10, scheduler)
+    monkeypatch.setattr(type(scheduler), "apply_entry", lambda *_, **__: None)
+    assert await site.runs_at(60, scheduler, ticks=4) == 0
+    for row in rows:
+        row.refresh_from_db()
+    assert [each.total_run_count for each in rows] == [1, 1, 1]
 
 
 async def test_receiver_of_after_task_publish_hears_only_of_stored_tasks(site, monkeypatch):

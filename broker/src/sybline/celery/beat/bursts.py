@@ -49,7 +49,7 @@ def _finish(scheduler: Any, runs: list[PlannedRun]) -> None:
     """Save the runs whose tasks have their confirms, and end their claims."""
     for first in range(0, len(runs), _SAVED_TOGETHER):
         sent = runs[first : first + _SAVED_TOGETHER]
-        scheduler.save_runs([each.runner.record.entry for each in sent if each.is_enqueued])
+        scheduler.save_runs([each.runner.record.entry for each in sent])
         _publish(scheduler, sent, [each.runner.finish_planned(each) for each in sent])
 
 

@@ -186,6 +186,8 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         if not can_pipeline(self.connection) or after_task_publish.receivers:  # It would precede the task's confirm.
             return False
         plain = [each for each in due if each.record.is_settled and self.sends_plainly(each.record)]
+        # Disabling a one-off entry saves its whole row, which must happen before its task changes that.
+        plain = [each for each in plain if not each.record.entry.model.one_off]
         plain.sort(key=lambda each: str(each.key))  # So the scheduler that begins first gets most claims.
         for first in range(0, len(plain), bursts.ENTRIES_MAX):
             burst = plain[first : first + bursts.ENTRIES_MAX]
