@@ -114,7 +114,7 @@ async def fixtures(side: Side) -> None:
     shutil.copy(Path(__file__).with_name("programs") / "older_project_tests.py", side.directory / "test_project.py")
     (tests := side.start("pytest", "-m", "pytest", "-q", "--basetemp=base")).is_stopping = True
     await tests.stop()
-    assert len(side.notes()) == 3
+    assert len(side.notes()) == 4
 
 
 class StallingLink(Balancer):

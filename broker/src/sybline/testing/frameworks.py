@@ -66,11 +66,13 @@ class ThreadWorkers:
         if consumer.app.amqp is self._app.amqp:
             self._consumers.append(consumer)
 
-    def take_routed(self, busy: set[str], spared: set[str]) -> None:
+    def take_routed(self, busy: set[str], spared: set[str], *, is_late: bool) -> None:
         """Consume the queues with work if the workers have none of them, unless the test has chosen their queues."""
         from celery.bootsteps import RUN
 
         queues, running = self._app.amqp.queues, [each for each in self._consumers if each.blueprint.state == RUN]
+        if is_late and busy & queues.keys() <= spared:
+            spared = set()  # Only their own jobs can still send the missing ones.
         if queues._consume_from is None and not any(x.task_consumer.consuming_from(q) for x in running for q in busy):
             for consumer, name in product(running, (busy - spared) & queues.keys()):
                 self._added.add(name)

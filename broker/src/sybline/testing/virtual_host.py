@@ -124,10 +124,8 @@ class VirtualHost:
         awaited = [job for job in jobs if name in (None, job.name) and state in (None, job.state)]
         filling = {job.queue for job in awaited if job.state == "waiting" and len(awaited) <= count}
         busy = {job.queue for job in jobs if job.state in ("waiting", "running")}
-        if is_late and busy <= filling:
-            filling = set()  # Only its own jobs can still send the missing ones.
         for workers in self._workers:
-            workers.take_routed(busy, filling)
+            workers.take_routed(busy, filling, is_late=is_late)
 
     def run_now(self, name: str | None = None) -> int:
         """Make the jobs due that wait for a countdown, a debounce or a retry, and return how many.

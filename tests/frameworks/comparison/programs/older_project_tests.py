@@ -26,6 +26,12 @@ def plan():
         follow_up.apply_async(countdown=3600)
 
 
+@app.task(name="project.poll", queue="mail")
+def poll():
+    for _ in range(2):
+        poll.apply_async(countdown=3600)
+
+
 @pytest.fixture
 def broker(sybline_vhost, request):
     sybline_vhost.use_celery(app)
@@ -46,6 +52,14 @@ def test_with_a_routed_job_beside_a_scheduled_one(broker):
         follow_up.apply_async(countdown=3600)
         plan.delay()
         broker.wait_for_jobs(count=3, timeout=12)
+
+
+def test_of_a_routed_job_that_sends_itself_beside_another_services_job(broker):
+    with start_worker(app, perform_ping_check=False, shutdown_timeout=30):
+        with Celery("billing", broker=app.conf.broker_url, set_as_current=False) as other:
+            other.send_task("billing.charge", queue="billing")
+        poll.delay()
+        broker.wait_for_jobs(poll.name, count=2, timeout=12)
 
 
 def test_of_another_services_task(broker):
