@@ -314,6 +314,7 @@ AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this
 # A client has this long to complete a message, or to commit a transaction, of more than LARGE_ANSWER_BYTES.
 # It closes those of workers that resume sooner, because their leases may have only 11 s left (T-16).
 RESUMABLE_LEADERLESS_S_MAX: Final = 3.0
+AMQP_UNASKED_HEARTBEATS_S: Final = 20.0  # A resuming worker gets heartbeats for this long after its last frame.
 RESUME_GRACE_S_MAX: Final = 300  # The longest `resume_grace` of a worker.
 AMQP_UPLOAD_S_MAX: Final = 60.0
 

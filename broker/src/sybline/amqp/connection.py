@@ -46,7 +46,6 @@ log = structlog.get_logger(__name__)
 CLOSE_S: Final = 2.0  # The timeout of each step of a close that this member begins.
 _LINGER_S: Final = 10.0  # A client has this long to hang up after close-ok.
 _TICK_S_MAX: Final = 2.0
-_UNASKED_S_MAX: Final = 20.0
 _CLOSE_IDS: Final = IDS[methods.ConnectionClose]
 _CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
 
@@ -258,7 +257,9 @@ class AmqpConnection:
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
         may_miss_ping = self._answers_pings and wire.is_reading_paused_by_broker
         # A worker whose loop is busy cannot ping. One that sends nothing for long must find out whether it is heard.
-        may_miss_ping |= self._silent_s < _UNASKED_S_MAX and bool(self.client.worker_token) and self.is_resumable
+        may_miss_ping |= (
+            self._silent_s < limits.AMQP_UNASKED_HEARTBEATS_S and bool(self.client.worker_token) and self.is_resumable
+        )
         # Do not send more often: each frame restarts py-amqp's read timeout, which a gevent worker needs to stop.
         if may_miss_ping or (timeout_s and self._idle_s + self._tick_s > timeout_s / 2):
             wire.reply(HEARTBEAT)

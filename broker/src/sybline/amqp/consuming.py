@@ -337,7 +337,8 @@ class ChannelConsumers:
 
     def _needs_drain(self, owner: AmqpConsumer) -> bool:
         """Before the state version has risen, the other members may be unable to resume the consumer."""
-        has_successor = not self._context.is_stopping_alone and self._client.machine().version >= RESUMED_WORKERS
+        cannot_move = self._context.is_stopping_alone or self._client.has_returned
+        has_successor = not cannot_move and self._client.machine().version >= RESUMED_WORKERS
         return not (owner.consumer.is_resumable and has_successor)
 
     def stop(self) -> None:

@@ -106,6 +106,7 @@ class Client(Actor):
         self.tasks: set[asyncio.Task[None]] = set()
         self.pause: DeliveryPause | None = None
         self.worker_token = b""  # That of its session, if it is a worker that resumes (T-16).
+        self.has_returned = False  # It has connected to a stopping member, because it reaches no other.
         self.resume_grace_s = 0.0  # How long its leases then outlast a reset.
         self.requests = RecentRequests(context.api_context.clock)
 

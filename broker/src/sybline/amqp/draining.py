@@ -242,6 +242,10 @@ class WorkerDrain:
         ]
         return max([worker.measure_local_load(), *remote])
 
+    def list_own_leaseholders(self) -> set[bytes]:
+        """Return the sessions of the connections to this member that lease messages, also of closed ones."""
+        return self._list_leaseholders((self._process,))
+
     def _list_remote_leaseholders(self) -> set[bytes]:
         others = self._context.machine().connected_processes().keys() - {self._process}
         return self._list_leaseholders(others if self._workers else ())

@@ -15,7 +15,8 @@ from sybline.amqp import dead_members
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.draining import WorkerDrain
-from sybline.amqp.pause import request_reconnect
+from sybline.amqp.pause import ConnectionPause, request_reconnect
+from sybline.amqp.returning import may_return, wait_for_returning_workers
 from sybline.amqp.wire import enable_keepalive
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.telemetry.amqp_metrics import AmqpCounts
@@ -47,6 +48,7 @@ class AmqpServer:
         self._acceptor: Acceptor | None = None
         self._timer: asyncio.TimerHandle | None = None
         self.is_leaving = False  # The member drains before its removal, so it is not ready.
+        self._is_reopened = False  # During a drain, it admits only the workers that return.
         self._releasing: asyncio.Task[None] | None = None
         self._workers = WorkerDrain(context, self._list_connections)
         self._following: asyncio.Task[None] | None = None
@@ -74,6 +76,10 @@ class AmqpServer:
         self._tick()
 
     def _admit_connections(self) -> None:
+        self._start_acceptor()
+        self._following = supervise(self._workers.follow_other_members(), name="AMQP drains", die=end_process)
+
+    def _start_acceptor(self) -> None:
         assert self._listener is not None
         self._acceptor = Acceptor(
             self._listener,
@@ -82,7 +88,6 @@ class AmqpServer:
             has_room=self._can_accept_connection,
             lane=self._context.lane,
         )
-        self._following = supervise(self._workers.follow_other_members(), name="AMQP drains", die=end_process)
 
     def stop_listening(self) -> None:
         """Close the port. This is idempotent."""
@@ -99,7 +104,30 @@ class AmqpServer:
         """
         self._context.is_stopping_alone = is_alone
         self._stop_admitting()
-        await self._workers.wait_for_workers(within_s, 1 if is_alone else turns)
+        async with asyncio.TaskGroup() as tasks:
+            draining = tasks.create_task(self._workers.wait_for_workers(within_s, 1 if is_alone else turns))
+            try:
+                await wait_for_returning_workers(
+                    self._list_connections, self._workers.list_own_leaseholders, self._set_reopened, draining, within_s
+                )
+            finally:
+                self._set_reopened(False)
+
+    def _set_reopened(self, is_open: bool) -> None:
+        """Open or close the port during a drain, for the workers that cannot move."""
+        if is_open == self._is_reopened:
+            return
+        self._is_reopened = is_open
+        if not is_open:
+            self._stop_admitting()
+            return
+        log.info("amqp_port_reopened", because="a worker has not resumed its jobs on another member")
+        try:
+            self.bind()
+        except OSError as error:  # The member must still stop in order.
+            _log_failure(error)
+        else:
+            self._start_acceptor()
 
     async def drain_on_request(self, *, unready_s: float, within_s: float, turns: int) -> None:
         """Drain before each removal of this member, and serve again if it stays. Runs until cancelled.
@@ -191,6 +219,11 @@ class AmqpServer:
         connection.on_lost()
 
     def _admit(self, connection: AmqpConnection) -> None:
+        if self._is_reopened:
+            if not may_return(connection.client.properties):
+                raise AmqpError(ReplyCode.CONNECTION_FORCED, "this member is shutting down; connect again")
+            connection.client.has_returned = True
+            ConnectionPause(connection)  # Celery's prefork pool reports no result until its worker has reconnected.
         if len(self._connections) >= self._capacity:
             text = f"this member has reached its limit of {self._capacity} connections (amqp.max_connections)"
             raise AmqpError(ReplyCode.NOT_ALLOWED, text)

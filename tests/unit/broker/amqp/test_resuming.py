@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from sybline.amqp import connection, grace
+from sybline.amqp import connection, grace, returning
 from sybline.state_machine import commands as c
 from tests.support import python_client
 from tests.support.amqp import Amqp, Channel, Method, serving_amqp
@@ -130,7 +130,9 @@ async def test_reset_keeps_the_jobs_for_the_grace(member: Amqp, monkeypatch: pyt
     await until(lambda: counts(member) == (2, 0))
 
 
-async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp: Amqp) -> None:
+async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp: Amqp, monkeypatch) -> None:
+    for name in ("_MOVE_S", "_RETURN_S"):
+        monkeypatch.setattr(returning, name, 0.01)
     worker, _ = await start_jobs(amqp, b"job")
     stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
     assert ending(await worker.client.wait_for_end()) == ("connection", 320)
@@ -139,6 +141,28 @@ async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp
     await stopping
     await amqp.server.drain(3600)
     assert counts(amqp) == (0, 1)
+
+
+async def test_stopping_member_admits_only_a_returning_worker_and_waits_for_its_ack(amqp: Amqp, monkeypatch) -> None:
+    monkeypatch.setattr(returning, "_MOVE_S", 0.01)
+    monkeypatch.setattr(returning, "_RETURN_S", 3600)
+    worker, _ = await start_jobs(amqp, b"job")
+    stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
+    await worker.client.wait_for_end()
+    for client in amqp.clients:
+        await client.drop()
+    await until(lambda: any(each["event"] == "amqp_port_reopened" for each in amqp.logs))
+    assert ending(await (await amqp.dial()).log_in()) == ("connection", 320)
+    [job] = await fetch_resumed(later := await connect(amqp, 1, connections=[0]))
+    await later.call("basic.consume", queue="q")
+    later.publish("q", b"for another member")
+    await settle(later)
+    assert not stopping.done()
+    later.send("basic.ack", delivery_tag=job["delivery_tag"])
+    await stopping
+    assert counts(amqp) == (1, 0)
+    with pytest.raises(ConnectionRefusedError):
+        await amqp.dial()
 
 
 async def test_only_member_waits_for_the_jobs(amqp: Amqp) -> None:
