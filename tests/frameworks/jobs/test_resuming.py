@@ -11,7 +11,7 @@ from urllib.parse import quote, urlsplit
 import pytest
 
 import sybline
-from sybline.v1 import queues_pb2
+from sybline.v1 import queues_pb2, vhosts_pb2
 from tests.support import releases
 from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
@@ -280,3 +280,38 @@ async def test_worker_outlives_a_silent_path_and_restarts_under_its_name(tmp_pat
         for task in scene.path._tasks:  # The member notices the lost connections.
             task.cancel()
         await scene.app.wait(lambda: scene.app.run("print(app.control.ping(limit=1) or '')"), "it answers commands")
+
+
+@pytest.mark.parametrize("kind", ["prefork", "solo", "dramatiq"])
+async def test_stopping_member_waits_for_a_worker_that_reaches_no_other(tmp_path: Path, kind: str) -> None:
+    async with working(tmp_path, kind, members=3) as scene:
+        await scene.start_jobs("long")
+        stopped = asyncio.create_task(asyncio.to_thread(scene.cluster[1].stop))
+        await scene.app.wait(lambda: "amqp_port_reopened" in scene.cluster[1].log_text(), "the port is open again")
+        await asyncio.sleep(6)  # By then a member has given up on a worker that does not return.
+        assert not stopped.done()
+        await scene.end_jobs("long")
+        await stopped
+        left = await scene.broker.queue_info("jobs")
+        assert (left.ready, left.leased, (await scene.broker.queue_info(scene.letters)).ready) == (0, 0, 0)
+
+
+@pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
+async def test_resuming_connection_leaves_the_last_one_of_a_virtual_host_to_the_worker(
+    tmp_path: Path, kind: str
+) -> None:
+    flags = "" if kind == "dramatiq" else "--without-heartbeat --without-gossip --without-mingle"
+    async with working(tmp_path, kind, flags=flags) as scene:
+        await scene.app.wait(scene.has_consumer, "the worker consumes")
+        address, needed = scene.cluster[1].address, 1 if kind == "prefork" else 3
+        limit = vhosts_pb2.PutVhostRequest(name="/", limits=vhosts_pb2.VhostLimits(max_connections=needed))
+        await ask(address, "Vhosts.PutVhost", limit)
+        scene.path.is_down = True
+        scene.path.reset()
+
+        async def has_left() -> bool:
+            return not await scene.has_consumer()
+
+        await scene.app.wait(has_left, "the connection has ended")
+        scene.path.is_down = False
+        await scene.app.wait(scene.has_consumer, "the worker has reconnected")

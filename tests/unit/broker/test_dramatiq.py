@@ -28,7 +28,8 @@ from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import url_of
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.python_client import connect
-from tests.support.waiting import wait_for
+from tests.support.waiting import HANG_S, wait_for
+from tests.unit.broker.amqp.steps import pass_time
 
 pytestmark = pytest.mark.slow
 
@@ -270,3 +271,55 @@ def test_stub_broker_rejects_what_production_rejects() -> None:
     actor.send("acme")
     with pytest.raises(TypeError, match="a tenant must be"):
         actor.send({"id": 7})
+
+
+async def test_job_that_hangs_starts_again_after_its_consumer_timeout(monkeypatch) -> None:
+    monkeypatch.setattr("dramatiq.worker.CONSUMER_RESTART_DELAY_SECS", 0.05)
+    monkeypatch.setattr("sybline.amqp.connection._TICK_S_MAX", 0.05)
+    starts, has_ended = [], threading.Event()
+
+    def hang_once():
+        starts.append(None)
+        if len(starts) == 1:
+            has_ended.wait(HANG_S)
+
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        await admin.update_queue("default", consumer_timeout_ms="5s")
+        await asyncio.to_thread(dramatiq.actor(hang_once, broker=broker).send)
+        (worker := dramatiq.Worker(broker, worker_threads=2, worker_timeout=50)).start()
+        try:
+            async with asyncio.timeout(HANG_S / 4):
+                while len(starts) < 2:
+                    await pass_time(amqp, 1)
+                    await asyncio.sleep(0.1)
+        finally:
+            has_ended.set()
+            await asyncio.to_thread(worker.stop)
+
+
+async def test_paused_worker_gives_up_its_waiting_jobs_and_runs_each_once(monkeypatch) -> None:
+    monkeypatch.setattr("dramatiq.worker.CONSUMER_RESTART_DELAY_SECS", 0.05)
+    starts, may_end = [], threading.Event()
+
+    def work(name):
+        starts.append(name)
+        may_end.wait(HANG_S)
+
+    async with serving() as (amqp, broker):
+        actor = dramatiq.actor(work, broker=broker)
+        for name in ("running", "waiting"):
+            await asyncio.to_thread(actor.send, name)
+        (worker := dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)).start()
+        try:
+            await wait_for(lambda: starts and worker.work_queue.qsize(), what="the prefetch")
+            pausing = asyncio.create_task(asyncio.to_thread(worker.pause))
+            await wait_for(lambda: (queue(amqp).ready, queue(amqp).leased) == (1, 1), what="the requeue")
+            may_end.set()
+            await pausing
+            worker.resume()
+            await wait_for(lambda: not (queue(amqp).ready or queue(amqp).leased), what="the acks")
+            await asyncio.to_thread(worker.join)
+            assert starts == ["running", "waiting"]
+        finally:
+            may_end.set()
+            await asyncio.to_thread(worker.stop)

@@ -94,10 +94,10 @@ class ConsumeStream:
         # Resuming:
         self.session = b""  # It is empty if the stream cannot be resumed.
         self.held: set[int] = set()  # The messages whose acks are not sent yet.
-        self.lease_s = math.inf  # The effective consumer timeout.
+        # The effective consumer timeout, and when the program last got a message within that.
+        self.lease_s, self.timely_start_s = math.inf, -math.inf
         self.max_attempts = 1.0  # Members before 0.11.0 report neither, so any attempt may be the last.
         self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
-        self.timely_start_s = -math.inf  # When the program last got a message within its lease.
         self.skipped = 0  # Prefetched messages that the program never got.
         self.ends_for_skips = False  # Only they have caused its resume.
         self.on_expired: Callable[[float], None] | None = None  # Called with `lease_s` if skipping uses up attempts.

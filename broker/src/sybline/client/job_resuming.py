@@ -64,6 +64,12 @@ def new_client_properties() -> dict[str, object]:
     return {extensions.PING_CAPABILITY: True, extensions.NOTICES_PROPERTY: True, **identity}
 
 
+def note_refused_login() -> None:
+    """Give up a resuming connection that has no jobs, because it may be the last that the limits allow."""
+    if (resumer := _current.get()) is not None:
+        resumer.on_refused_login()
+
+
 class RefusedError(Exception):
     """A member is too old to resume, or has rejected the login or a method."""
 
@@ -95,7 +101,11 @@ class ResumingConnection(Protocol):
 class Resumer:
     """The identity and the leases of one worker process. Its thread runs only after a connection was lost."""
 
-    def __init__(self, options: ResumeOptions, connect: Callable[[], ResumingConnection]) -> None:
+    def __init__(
+        self, options: ResumeOptions, connect: Callable[[], ResumingConnection], *, has_queues: bool = True
+    ) -> None:
+        """`has_queues` says whether the framework declares exclusive queues."""
+        self._has_queues = has_queues
         self.options, self.leases, self._connect = options, WorkerLeases(), connect
         self._secret, self._numbers = secrets.token_hex(16), count()
         self._lock, self._wake = threading.Lock(), threading.Event()
@@ -138,6 +148,9 @@ class Resumer:
         if self.options.grace_s and not is_resumable:
             log.warning("resume_grace has no effect, because this worker does not resume over AMQP at this member")
         self._needed_until_s = monotonic() + _HAND_BACK_S
+
+    def on_refused_login(self) -> None:
+        self._needed_until_s = 0.0
 
     def lose(self, channel: LeaseChannel, silent_s: float = 0.0) -> None:
         """Have the leases of a channel taken over, and then end its connection. This is idempotent."""
@@ -231,7 +244,7 @@ class Resumer:
 
     def _is_needed(self, own: LeaseChannel) -> bool:
         has_leases = any(each.is_on(own) for each in self.leases.list_open())
-        return bool(has_leases or self._lost or monotonic() < self._needed_until_s)
+        return bool(has_leases or self._lost or (self._has_queues and monotonic() < self._needed_until_s))
 
     def _exchange(self, connection: ResumingConnection) -> None:
         released, lost = self._send_verdicts(connection), list(self._lost)

@@ -136,7 +136,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     @property
     def _resumer(self) -> Resumer:
         if (process := os.getpid()) not in self._resumers:
-            resumer = Resumer(self._resume_options, lambda: PikaResumingConnection(self._list_members()))
+            resumer = Resumer(
+                self._resume_options, lambda: PikaResumingConnection(self._list_members()), has_queues=False
+            )
             self._resumers.setdefault(process, resumer)  # The thread of another queue may have been first.
         return self._resumers[process]
 

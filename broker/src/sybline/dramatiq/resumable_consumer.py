@@ -1,12 +1,15 @@
 """The consumer of a dramatiq worker whose messages outlast its connection (ADR-0071)."""
 
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
+from dramatiq.common import iter_queue
 from dramatiq.errors import ConnectionClosed
-from pika.exceptions import AMQPError
+from dramatiq.worker import ConsumerThread
+from pika.exceptions import AMQPError, ChannelClosedByBroker
 
 from sybline.amqp_codec import extensions
 from sybline.client.job_failover import Send
@@ -15,6 +18,8 @@ from sybline.client.job_resuming import Resumer
 from sybline.dramatiq.connections import abandon, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.jobs.frameworks import DRAMATIQ, field_of
+
+_sorting_work: Final = threading.Lock()  # The consumers of a worker share its queue, and pause together.
 
 
 class ResumableConsumer(ActorConsumer):
@@ -40,8 +45,16 @@ class ResumableConsumer(ActorConsumer):
         try:
             yield
         except (AMQPError, ConnectionClosed) as error:
+            if isinstance(getattr(error, "message", error), ChannelClosedByBroker):
+                self._give_up_jobs()
             self._lose()
             raise ConnectionClosed(error) from None
+
+    def _give_up_jobs(self) -> None:
+        """Let the next deliveries of this channel's jobs start. After a consumer timeout, one of them hangs."""
+        for lease in self._leases.list_open():
+            if lease.is_on(self._leased):
+                self._leases.settle(lease, "release")
 
     def _lose(self) -> None:
         self._resumer.lose(self._leased, watch_of(self.connection).silent_s)
@@ -89,6 +102,8 @@ class ResumableConsumer(ActorConsumer):
 
     def close(self) -> None:
         """Close the connection only once it has nothing left that another one must resume."""
+        if isinstance(thread := threading.current_thread(), ConsumerThread) and thread.paused:
+            self._release_waiting(thread.work_queue)
         if not self._leased.is_lost and self.connection.is_open and not self._has_running():
             with self._watching(), Send():
                 self.connection.process_data_events(0)  # This sends the last acks.
@@ -101,6 +116,17 @@ class ResumableConsumer(ActorConsumer):
                 self._release_dropped()
         else:
             self._lose()
+
+    def _release_waiting(self, work_queue: Any) -> None:
+        """Leave the jobs that wait for a thread of a paused worker to other workers."""
+        with _sorting_work:
+            for item in list(iter_queue(work_queue)):
+                lease = getattr(item.message, "sybline_lease", None)
+                if lease is not None and (job := lease.job) and job.queue == self.queue_name:
+                    self._leases.settle(lease, "release")
+                else:
+                    work_queue.put(item)
+                work_queue.task_done()
 
     def _has_running(self) -> bool:
         return any(

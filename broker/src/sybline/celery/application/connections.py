@@ -9,19 +9,22 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import cached_property, partial
 from time import monotonic
-from typing import Any
+from typing import Any, Final
 
 from amqp import spec
-from amqp.exceptions import AMQPError, RecoverableChannelError, RecoverableConnectionError
+from amqp.exceptions import AMQPError, NotAllowed, RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import OperationalError
 from kombu.utils.url import parse_url
 
+from sybline import limits
 from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client import job_failover
 from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
-from sybline.client.job_resuming import new_client_properties
+from sybline.client.job_resuming import new_client_properties, note_refused_login
+
+_UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
 
 
 class BlockedWriteError(TimeoutError):
@@ -88,7 +91,11 @@ def establish(original: Callable[[], Any], client: Any, *_: Any) -> Any:
             transport = extend(client.transport, _WatchedTransport)
             chosen = with_mixin(type(transport).Connection, WatchedConnection)
             transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s)
-        return original()
+        try:
+            return original()
+        except NotAllowed:
+            note_refused_login()
+            raise
 
     return job_failover.connect_to_any(
         current_send.get() or Send(), addresses, connect, client.recoverable_connection_errors
@@ -132,7 +139,8 @@ class WatchedConnection(Extension):
     has_just_polled = False  # Set during a publish that closely follows a read.
     is_reopened = False  # A resuming worker owns it. Elsewhere, leaving a member early would fail the caller.
     confirm_channel: Any = None  # That of its pipelines.
-    bytes_recv: int  # py-amqp counts frames in it.
+    bytes_recv: int  # py-amqp counts frames in these two.
+    bytes_sent: int
     channels: dict[int, Any]
     client_properties: dict[str, Any]
     connected: bool
@@ -149,7 +157,8 @@ class WatchedConnection(Extension):
     _loop_timer: Any = None
     _alarm = ""
     _heard = (0, 0)  # The frames that were read, and the bytes that were not, at the last `check_unread`.
-    _unheard_s = 0.0
+    _frames_sent = 0
+    _unheard_s = _unsent_s = 0.0
 
     @cached_property
     def watch(self) -> SilenceWatch:
@@ -257,8 +266,14 @@ class WatchedConnection(Extension):
 
         The member sends heartbeats by itself for a while. `may_ping` says that the loop does not use the socket.
         """
-        before, self._heard = self._heard, (self.bytes_recv, self._count_unread_bytes())
-        self._unheard_s = self._unheard_s + waited_s if self._heard == before else 0.0
+        before, self._heard = self._heard, (self.bytes_recv, unread := self._count_unread_bytes())
+        self._unsent_s = self._unsent_s + waited_s if self._frames_sent == self.bytes_sent else 0.0
+        self._frames_sent = self.bytes_sent
+        # Silence says nothing about a member that owes no frame, or whose frames may not fit into the socket.
+        owes_frames = may_ping or self._unsent_s < limits.AMQP_UNASKED_HEARTBEATS_S
+        may_be_full = unread >= _UNREAD_BYTES_MAX
+        is_silent = self._heard == before and owes_frames and not may_be_full
+        self._unheard_s = self._unheard_s + waited_s if is_silent else 0.0
         if self._unheard_s >= (limit_s := self.watch.worker_limit_s):
             raise self.watch.leave(f"it has been silent for {limit_s:g} seconds")
         if may_ping and self._unheard_s >= limit_s / 2:
