@@ -157,6 +157,22 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
     assert result.state == "FAILURE" or isinstance(error, MemoryError)
 
 
+def test_expected_error_that_escapes_celerys_tracer_is_acked() -> None:
+    app = new_app(task_default_queue="expected", backend="cache+memory://")
+    (task := app.task(sync, shared=False, throws=(KeyError,))).delay(7)
+    current_consumer.set(Mock(link=AmqpLink()))
+    with app.connection() as connection:
+        message = connection.default_channel.basic_get("expected", no_ack=True)
+    request = with_mixin(task.Request, JobRequest)(
+        message, app=app, on_ack=(ack := Mock()), on_reject=(reject := Mock())
+    )
+    try:
+        raise KeyError("raised again by on_failure")
+    except KeyError:
+        request.on_failure(ExceptionInfo())
+    assert (ack.call_count, reject.call_count) == (1, 0)
+
+
 def test_another_broker_is_an_error() -> None:
     with pytest.raises(UnsupportedBrokerError, match="the transport is filesystem"):
         start(new_app("filesystem://"))

@@ -4,7 +4,7 @@ import math
 import socket
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, nullcontext
 from typing import Any
 from unittest.mock import MagicMock, Mock
 
@@ -18,6 +18,7 @@ from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
 from sybline.celery.application import commands  # noqa: F401 - a first import under short limits would keep them
+from sybline.celery.application.connections import WatchedConnection
 from sybline.celery.application.resuming import ResumingConsumer
 from sybline.client import job_failover
 from sybline.dramatiq import SyblineBroker, connections
@@ -278,6 +279,38 @@ async def test_command_passes_a_silent_member_and_is_stored_once() -> None:
         assert (scene.stored, scene.proxies[1].accepted > 0) == (2, True)
 
     await run_sender(program)
+
+
+@pytest.mark.parametrize(
+    ("unread", "may_ping", "quiet_s", "leaves"),
+    [(0, True, 60, True), (1 << 16, True, 0, False), (0, False, 0, True), (0, False, 60, False)],
+    ids=["pinged", "full socket", "recently heard", "blocked loop"],
+)
+def test_busy_worker_leaves_only_a_member_that_could_have_been_heard(unread, may_ping, quiet_s, leaves, monkeypatch):
+    monkeypatch.setattr(job_failover, "_left_at_s", {})
+    connection = Mock(bytes_recv=0, bytes_sent=0, _heard=(0, 0), _frames_sent=0, _unheard_s=0, _unsent_s=quiet_s)
+    connection._count_unread_bytes.return_value = unread
+    connection.watch = job_failover.SilenceWatch("member", None)
+    connection.watch.worker_limit_s = 5
+    for _ in range(2):
+        WatchedConnection.check_unread(connection, 2, may_ping=may_ping)
+    with pytest.raises(ConnectionError) if leaves else nullcontext():
+        WatchedConnection.check_unread(connection, 5, may_ping=may_ping)
+
+
+@slow
+async def test_command_keeps_kombus_retries_whatever_the_policy_for_tasks() -> None:
+    def program(scene: Scene) -> None:
+        with Connection(url_of(scene.amqp)) as worker:
+            Queue(QUEUE, scene.app.control.mailbox.exchange)(worker).declare()
+        scene.app.control.broadcast("pool_grow")
+        scene.app.conf.task_publish_retry_policy = {"max_retries": 0}
+        breaks = iter([True])
+        scene.proxies[0].breaks_at = lambda _: next(breaks, False)
+        scene.app.control.broadcast("pool_grow")
+        assert scene.stored == 2
+
+    await run_sender(program, addresses=1)
 
 
 @slow

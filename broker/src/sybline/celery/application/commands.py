@@ -64,7 +64,6 @@ class _CommandProducer:
         return getattr(self._producer, name)
 
     def publish(self, body: Any, **options: Any) -> None:
-        options["retry_policy"] = self._app.conf.task_publish_retry_policy  # kombu would retry for ever.
         serialize(command := OutgoingTask(body["method"], {}, body=body, options=options))
         pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
         try:

@@ -142,7 +142,10 @@ class JobRequest(Extension):
         return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
 
     def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
-        throws = (options.get("return_ok") and self.task.throws) or ()  # Celery also takes one class, or None.
+        has_succeeded = not options.get("return_ok") and ", in mark_as_done\n" in chain_of(
+            exc_info
+        )  # The backend has failed.
+        throws = (not has_succeeded and self.task.throws) or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
             text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info)

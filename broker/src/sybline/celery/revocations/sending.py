@@ -61,7 +61,7 @@ def store_revocation(app: Any, keys: Sequence[str], connection: Any = None, at_s
     """Return whether keys were stored. A failure is only logged, because the running workers must still hear them."""
     if link_of(connection or app.connection_for_write()) is None:
         return False
-    records = list(encode_records(keys, at_s or app.now().timestamp()))
+    records = list(encode_records(keys, at_s or _read_clock(app)))
     try:
         call_broker(app, lambda _, used: open_stream(app, used).append(records), connection)
     except KombuError as error:
