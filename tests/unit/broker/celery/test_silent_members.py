@@ -6,7 +6,7 @@ import threading
 import time
 from contextlib import closing, nullcontext
 from typing import Any
-from unittest.mock import MagicMock, Mock
+from unittest.mock import MagicMock, Mock, patch
 
 import pytest
 from celery import group
@@ -311,6 +311,23 @@ async def test_command_keeps_kombus_retries_whatever_the_policy_for_tasks() -> N
         assert scene.stored == 2
 
     await run_sender(program, addresses=1)
+
+
+@slow
+async def test_command_returns_if_a_full_queue_rejects_it_or_a_test_has_mocked_the_publish(caplog) -> None:
+    def program(scene: Scene) -> None:
+        arguments = {"x-max-length": 1, "x-overflow": "reject-publish"}
+        with Connection(url_of(scene.amqp)) as worker:
+            Queue(QUEUE, scene.app.control.mailbox.exchange, queue_arguments=arguments)(worker).declare()
+        with patch("kombu.Producer.publish") as publish:
+            scene.app.control.broadcast("pool_grow")
+        assert (publish.call_count, scene.stored) == (1, 0)
+        for _ in range(2):
+            scene.app.control.broadcast("pool_grow")
+        assert scene.stored == 1
+
+    await run_sender(program)
+    assert "The command pool_grow was rejected by a full queue" in caplog.text
 
 
 @slow

@@ -54,6 +54,15 @@ class _Mailbox(Extension):
             yield _CommandProducer(app, producer) if is_confirmed else producer
 
 
+class _FullQueueError(Exception):
+    """A listener's queue has rejected a command. kombu must not retry that, which would last as long as it is full."""
+
+
+class _Command(OutgoingTask):
+    def nack_error(self, reason: str) -> Any:
+        return _FullQueueError(reason)
+
+
 class _CommandProducer:
     """Stands for a kombu producer while one command is published."""
 
@@ -64,12 +73,14 @@ class _CommandProducer:
         return getattr(self._producer, name)
 
     def publish(self, body: Any, **options: Any) -> None:
-        serialize(command := OutgoingTask(body["method"], {}, body=body, options=options))
+        serialize(command := _Command(body["method"], {}, body=body, options=options))
         pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
         try:
             with _sending(self._producer.connection):
                 pipeline.add(command)
                 pipeline.flush()
+        except _FullQueueError as error:
+            log.warning("The command %s was rejected by a full queue: %s", body["method"], error)
         except OperationalError as error:
             if not pipeline.is_blocked:
                 raise

@@ -144,8 +144,13 @@ class JobConsumer(ResumingConsumer):
     def update_strategies(self) -> None:
         for task in self.app.tasks.values():
             task.Request = with_mixin(task.Request, JobRequest)
-            if isinstance(task.backend, Backend):  # It may be the task's own.
-                extend(task.backend, JobBackend)
+            try:
+                backend = task.backend  # It may be the task's own.
+            except Exception as error:  # noqa: BLE001 - an application's property may need a request
+                log.debug("The backend of the task %s is not guarded: %r", task.name, error)
+                continue
+            if isinstance(backend, Backend):
+                extend(backend, JobBackend)
         self._inherited.update_strategies()
 
     # --- acks ---
