@@ -333,7 +333,7 @@ class BlockingConsumer:
 
 
 async def _forward_messages(consumer: Consumer, messages: _Arrivals) -> None:
-    consumer._reports_starvation = False
+    consumer._reads_ahead = True
     async for message in consumer:
         messages.put(message)
 

@@ -63,7 +63,7 @@ class Consumer:
         self.subscription = subscription
         self._broker = broker  # Keeps the broker alive: an unreferenced broker closes itself.
         self._yield_at_s = 0.0
-        self._reports_starvation = True  # A blocking consumer reads ahead, and reports starvation itself.
+        self._reads_ahead = False  # A blocking consumer does, and reports starvation itself.
         finalize(self, subscription.abandon).atexit = False
 
     def __repr__(self) -> str:
@@ -89,12 +89,12 @@ class Consumer:
                 if stream.is_suspended:  # Another consumer may have it by now.
                     subscription.messages.appendleft(message)
                     break
-                if message._try_to_start():
+                if message._try_to_start(is_read_ahead=self._reads_ahead):
                     message._consumer = self
                     return message
                 message._discard()
             subscription.begin()
-            if self._reports_starvation:
+            if not self._reads_ahead:
                 subscription.on_starved()
             await subscription.wait()
             self._yield_at_s = monotonic() + _BUSY_S_MAX

@@ -79,7 +79,7 @@ class Message(Delivered):
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
 
-    def _try_to_start(self) -> bool:
+    def _try_to_start(self, *, is_read_ahead: bool = False) -> bool:
         """Return whether a prefetched message is handed out now. If not, call `_discard`."""
         stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
@@ -99,7 +99,7 @@ class Message(Delivered):
                 or (self.id in stream.redelivered and stream.redelivered[self.id] > self.deliveries)
                 or stream.successor is not None  # A resume has not kept it.
             )
-        if starts and not is_late:
+        if starts and not (is_late or is_read_ahead):
             stream.timely_start_s = now_s
         return starts
 

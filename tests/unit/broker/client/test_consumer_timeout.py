@@ -161,6 +161,18 @@ def test_blocking_consumer_skips_prefetched_messages_after_the_timeout():
             assert slow.receive().body == b"3"
 
 
+@pytest.mark.slow
+def test_blocking_consumer_that_polls_less_often_than_its_timeout_gets_its_message():
+    with sybline.testing.broker().blocking() as broker:
+        broker.create_queue("q", consumer_timeout_ms="1s")
+        with broker.consume("q", prefetch=1) as rare:
+            assert rare.receive(0.1) is None
+            broker.publish("q", b"1")
+            time.sleep(2)
+            assert (message := rare.receive(0)) is not None
+            assert message.deliveries == 1
+
+
 async def test_invalid_timeouts_are_rejected(broker: Broker):
     with pytest.raises(ValueError, match="consumer_timeout must be at least 1 s"):
         broker.consume("q", consumer_timeout=0.5)
