@@ -210,7 +210,7 @@ async def test_history_merges_the_queues_newest_first(api, broker, typed):
 async def test_old_commands_take_a_tenant_and_point_to_failed_jobs(broker, typed):
     await fail(broker, "shop", "a")
     hint = "its dead letters have a match: sybline queues peek shop-dlq --error KeyError"
-    assert (await typed("queues peek shop --error KeyError"))[1].endswith(hint)
+    assert await typed("queues peek shop --error KeyError") == (0, f"no message matches\nsybline: {hint}")
     assert await typed("queues peek shop --error OSError") == (0, "no message matches")
     assert (await typed("queues count shop-dlq --by tenant"))[1].split()[:4] == ["MESSAGES", "TENANT", "1", "acme"]
     assert (await typed("queues pause shop --tenant acme"))[1].startswith("tenant acme of queue shop is paused")

@@ -59,8 +59,9 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
         response = page = await client.call("Queues.PeekMessages", request)
         more, none = f"--after {page.next}" if page.next else "", "no messages"
     lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000) or [none]
-    if isinstance(response, pb.FindMessagesResponse) and not (response.messages or arguments.cursor):
-        lines += await _point_to_dead_letters(client, arguments, wanted)
+    is_in_vain = isinstance(response, pb.FindMessagesResponse) and not (response.messages or arguments.cursor)
+    if is_in_vain and arguments.output not in ("json", "yaml"):
+        print_diagnostics(await _point_to_dead_letters(client, arguments, wanted))  # Scripts grep the output for an id.
     if more:
         queue = format_queue_arguments(arguments, arguments.name)
         order = " --newest-first" if arguments.newest_first else ""
