@@ -1,5 +1,6 @@
 """The console's pages and JSON API. API requests go to a cluster member, with the session token from the cookie."""
 
+import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Sequence
@@ -110,6 +111,7 @@ class Console:
         self._gateway = gateway
         self._clock = clock
         self._histories = Histories()
+        self._scan_turn = asyncio.Lock()
         self._is_secure = is_secure
         self._name = name
         self._sign_on = None if sign_on is None else SignOnRoutes(SingleSignOn(sign_on, clock), gateway, self._cookie)
@@ -304,7 +306,8 @@ class Console:
         return JSONResponse(await fetch_job_queue(self._session(request), request.query_params.get("name", "")))
 
     async def _get_retries(self, request: Request) -> Response:
-        return JSONResponse(await fetch_retries(self._session(request), request.query_params.get("name", "")))
+        name = request.query_params.get("name", "")
+        return JSONResponse(await fetch_retries(self._session(request), name, self._scan_turn))
 
     # --- changes ---
     async def _forward_rpc(self, request: Request) -> Response:

@@ -1,12 +1,14 @@
 """What the pages show of job queues. The words and the rules are those of `sybline jobs`."""
 
+import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Sequence
 from typing import Any, Final, TypeVar
 
 import grpc
 
 from sybline.client import job_queues
-from sybline.console.gateway import UserSession
+from sybline.console.gateway import CALL_S, UserSession
 from sybline.console.history import ShownQueue
 from sybline.v1 import queues_pb2 as pb
 
@@ -55,9 +57,13 @@ async def fetch_job_queue(session: UserSession, name: str) -> ShownQueue:
     return {"name": name, "vhost": session.vhost, "is_job_queue": job_queues.is_job_queue(queue), **described}
 
 
-async def fetch_retries(session: UserSession, name: str) -> dict[str, Any]:
-    """Return how a short scan corrects the counts of a queue."""
-    return (await job_queues.count_retries(session.call, await _get_queue(session, name)))._asdict()
+async def fetch_retries(session: UserSession, name: str, turn: asyncio.Lock) -> dict[str, Any]:
+    """Return how a short scan corrects the counts of a queue. Open pages take turns, as a member runs few scans."""
+    try:
+        async with asyncio.timeout(CALL_S), turn:
+            return (await job_queues.count_retries(session.call, await _get_queue(session, name)))._asdict()
+    except TimeoutError:
+        return job_queues.Retries(Counter(), is_complete=False)._asdict()
 
 
 async def _get_queue(session: UserSession, name: str, *, with_consumers: bool = False) -> pb.Queue:

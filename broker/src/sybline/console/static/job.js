@@ -113,7 +113,7 @@ export function jobPage(main) {
       found.length ? found.map(drawStored) : last && drawFinished(last),
       history.enabled && drawAttempts(history),
       notes.map((text) => h("p.soft", text)),
-      h("p.command", h("span", "Equivalent command"), h("code", command("jobs show", name, id))),
+      h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),
     );
   }
   return watch(load, draw);

@@ -156,11 +156,13 @@ function describeTotal(total, isOn) {
 }
 
 /** Count the waiting and running jobs of the busiest queues by name, each in one call. Return `describeCount`. */
-async function countByName({ jobs: sums, busiest }) {
+async function countByName({ jobs: sums, busiest, total }) {
   const endsMs = performance.now() + COUNTING_MS,
     found = new Map();
   const keyOf = (...parts) => JSON.stringify(parts),
-    isRestIdle = (state) => busiest.reduce((left, { jobs }) => left - jobs[state], sums[state]) === 0;
+    // If all job queues are listed, any other one has figures without being a job queue, and is not counted.
+    isRestIdle = (state) =>
+      total > busiest.length && busiest.reduce((left, { jobs }) => left - jobs[state], sums[state]) === 0;
   for (const queue of busiest) {
     for (const state in COUNTED) {
       const request = { name: queue.name, filter: { job_state: state }, by: ["job"] },
