@@ -249,6 +249,11 @@ class AmqpConnection:
     def _schedule_tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._tick_s, self._tick)
 
+    @property
+    def username(self) -> str:
+        """The user who has logged in with a password, or else ""."""
+        return self._credential.username if isinstance(self._credential, Credential) else ""
+
     def _tick(self) -> None:
         """Check heartbeats. Idle time is counted in ticks, so a stalled event loop does not time out the client."""
         self._schedule_tick()

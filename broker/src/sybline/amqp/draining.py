@@ -62,6 +62,7 @@ class WorkerDrain:
         self._turns: DrainTurns | None = None  # While this member drains.
         self._workers: dict[WorkerId, _Worker] = {}
         self._awaited: list[AwaitedQueues] = []
+        self.unmoved_sessions: set[bytes] = set()  # Those whose resumable jobs this member still waits for.
 
     def count_paused_connections(self) -> int:
         return sum([len(each.pauses) for each in self._workers.values()])
@@ -139,10 +140,14 @@ class WorkerDrain:
     def _close_idle_workers(self) -> bool:
         """Close the connections of the workers that hold nothing on any member, and return whether others are left."""
         leaseholders = self._list_remote_leaseholders()
-        for worker in self._list_waiting().values():
+        unmoved, busy = self._name_workers(self.unmoved_sessions), self._name_workers(leaseholders)
+        for name, worker in self._list_waiting().items():
             if self._measure_load(worker, leaseholders) is WorkerLoad.IDLE:
                 for pause in worker.pauses.values():
-                    request_reconnect(pause.connection)
+                    # A running job may send. Only our own senders reconnect, and only if they can reach a member.
+                    is_needed = name in unmoved or (name in busy and pause.is_plain_sender)
+                    if pause.connection.is_resumable or not is_needed:
+                        request_reconnect(pause.connection)
         return bool(self._list_waiting())
 
     # --- a round ---
@@ -245,6 +250,15 @@ class WorkerDrain:
     def list_own_leaseholders(self) -> set[bytes]:
         """Return the sessions of the connections to this member that lease messages, also of closed ones."""
         return self._list_leaseholders((self._process,))
+
+    def _name_workers(self, sessions: Iterable[bytes]) -> set[WorkerId]:
+        listed = filter(None, map(self._context.machine().connection_of, sessions))
+        return {WorkerId.of(each.info.address, each.user) for each in listed}
+
+    def has_unmoved_worker(self, connection: AmqpConnection) -> bool:
+        """Return whether a connection that has no session yet may be of a worker with `unmoved_sessions`."""
+        user, unmoved = connection.username, self._name_workers(self.unmoved_sessions)
+        return any(each == WorkerId.of(connection.wire.address, user or each.user) for each in unmoved)
 
     def _list_remote_leaseholders(self) -> set[bytes]:
         others = self._context.machine().connected_processes().keys() - {self._process}

@@ -8,6 +8,7 @@ from sybline.amqp.channel import NO_METHOD
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.drain_reports import WorkerLoad
+from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.state_machine.vhosts.names import QueueKey
 
@@ -66,6 +67,12 @@ class ConnectionPause:
             each.consumers.has_awaited_tags or each.held_operation for each in self.connection.channels.values()
         )
         return has_tags or any(each.holds_messages for each in self._consumers())
+
+    @property
+    def is_plain_sender(self) -> bool:
+        """Return whether the connection consumes nothing, and is not one of `setup` or `SyblineBroker`."""
+        consumes = any(each.consumers.active for each in self.connection.channels.values())
+        return not (consumes or PING_CAPABILITY in self.connection.client.properties)
 
     def measure_load(self) -> WorkerLoad:
         load = WorkerLoad.BUSY if self.holds_messages else WorkerLoad.IDLE

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from sybline.amqp.connection import AmqpConnection
+from sybline.amqp.draining import WorkerDrain
 from sybline.amqp_codec.extensions import NOTICES_PROPERTY, RESUME_CAPABILITY
 
 _MOVE_S: Final = 2.0  # A worker has this long to resume on another member, before the port opens for it.
@@ -22,7 +23,7 @@ def may_return(client_properties: Mapping[str, Any]) -> bool:
 
 async def wait_for_returning_workers(
     list_connections: Callable[[], Mapping[bytes, AmqpConnection]],
-    list_leaseholders: Callable[[], set[bytes]],
+    workers: WorkerDrain,
     set_port_open: Callable[[bool], None],
     draining: asyncio.Task[None],
     within_s: float,
@@ -34,12 +35,13 @@ async def wait_for_returning_workers(
     while (now_s := clock()) < ends_s:
         connections = list_connections()
         resumable |= {session for session, each in connections.items() if each.is_resumable}
-        sessions = resumable & list_leaseholders()
+        sessions = resumable & workers.list_own_leaseholders()
         connected = {each for each in sessions if each in connections and connections[each].is_open}
         closed_s = {each: closed_s.get(each, now_s) for each in sessions - connected}
-        absences_s = [now_s - each for each in closed_s.values() if now_s - each < _MOVE_S + _RETURN_S]
+        absences_s = {each: now_s - at_s for each, at_s in closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}
+        workers.unmoved_sessions = connected | absences_s.keys()
         has_returned = bool(connected - earlier)
         if draining.done() and not (has_returned or absences_s):
             return
-        set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s))
+        set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s.values()))
         await asyncio.sleep(_POLL_S)

@@ -108,7 +108,7 @@ class AmqpServer:
             draining = tasks.create_task(self._workers.wait_for_workers(within_s, 1 if is_alone else turns))
             try:
                 await wait_for_returning_workers(
-                    self._list_connections, self._workers.list_own_leaseholders, self._set_reopened, draining, within_s
+                    self._list_connections, self._workers, self._set_reopened, draining, within_s
                 )
             finally:
                 self._set_reopened(False)
@@ -220,7 +220,7 @@ class AmqpServer:
 
     def _admit(self, connection: AmqpConnection) -> None:
         if self._is_reopened:
-            if not may_return(connection.client.properties):
+            if not (may_return(connection.client.properties) and self._workers.has_unmoved_worker(connection)):
                 raise AmqpError(ReplyCode.CONNECTION_FORCED, "this member is shutting down; connect again")
             connection.client.has_returned = True
             ConnectionPause(connection)  # Celery's prefork pool reports no result until its worker has reconnected.

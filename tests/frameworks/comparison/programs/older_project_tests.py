@@ -54,7 +54,7 @@ def test_with_a_routed_job_beside_a_scheduled_one(broker):
         broker.wait_for_jobs(count=3, timeout=12)
 
 
-def test_of_a_routed_job_that_sends_itself_beside_another_services_job(broker):
+def test_with_a_routed_job_that_sends_itself_beside_another_services_job(broker):
     with start_worker(app, perform_ping_check=False, shutdown_timeout=30):
         with Celery("billing", broker=app.conf.broker_url, set_as_current=False) as other:
             other.send_task("billing.charge", queue="billing")

@@ -165,6 +165,16 @@ async def test_stopping_member_admits_only_a_returning_worker_and_waits_for_its_
         await amqp.dial()
 
 
+async def test_stopping_member_keeps_the_connections_on_which_an_unmoved_job_may_send(amqp: Amqp, monkeypatch) -> None:
+    monkeypatch.setattr(returning, "_MOVE_S", 3600)
+    worker, _ = await start_jobs(amqp, b"job")
+    sender = await amqp.channel()
+    stopping = asyncio.create_task(amqp.server.wait_for_acks(1))
+    assert ending(await worker.client.wait_for_end()) == ("connection", 320)
+    await stopping
+    assert amqp.connection_of(sender.client).is_open
+
+
 async def test_only_member_waits_for_the_jobs(amqp: Amqp) -> None:
     worker, _ = await start_jobs(amqp, b"job")
     await amqp.server.wait_for_acks(0.3, is_alone=True)

@@ -276,7 +276,7 @@ class WatchedConnection(Extension):
         self._unheard_s = self._unheard_s + waited_s if is_silent else 0.0
         if self._unheard_s >= (limit_s := self.watch.worker_limit_s):
             raise self.watch.leave(f"it has been silent for {limit_s:g} seconds")
-        if may_ping and self._unheard_s >= limit_s / 2:
+        if may_ping and (may_be_full or self._unheard_s >= limit_s / 2):
             self._inherited.send_heartbeat()
 
     @property
