@@ -4,11 +4,12 @@ import sys
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from celery import uuid
+from celery import Celery, uuid
 from celery.app.trace import build_tracer
 
 from sybline.celery.application import result_guards
 from sybline.celery.application.backends import JobBackend
+from sybline.celery.application.consuming import JobConsumer
 from sybline.celery.mixins import extend
 from tests.support.celery_apps import new_app
 
@@ -40,3 +41,11 @@ def test_database_that_cannot_be_checked_keeps_no_other_from_its_renewal(monkeyp
     monkeypatch.setitem(sys.modules, "django.conf", Mock())
     result_guards.renew_django_connections()
     assert (unchecked.close.called, dropped.close.called) == (False, True)
+
+
+def test_worker_starts_if_a_tasks_backend_needs_a_request() -> None:
+    app = Celery(broker="memory://", set_as_current=False)
+    base = type("PerTenant", (app.Task,), {"backend": property(lambda task: task.request.args[0])})
+    app.task(new_app, name="own", shared=False, base=base)
+    JobConsumer.update_strategies(consumer := Mock(app=app))
+    consumer._inherited.update_strategies.assert_called_once()

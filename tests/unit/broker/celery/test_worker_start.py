@@ -4,14 +4,12 @@ import pickle
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import celery
 import pytest
 from celery.worker.consumer import Consumer
 
 from sybline.celery import patches, setup
-from sybline.celery.application.consuming import JobConsumer
 from sybline.celery.application.installation import JobWorker
 from sybline.celery.transport.worker import check_versions
 from sybline.jobs import unknown_jobs
@@ -48,14 +46,6 @@ def test_changed_attribute_of_celery_stops_the_start(monkeypatch) -> None:
 def test_manual_names_every_patch() -> None:
     page = Path(ROOT, "docs/reference/celery.md").read_text()
     assert [each.attribute for each in patches.list_patches() if f".{each.attribute}`" not in page] == []
-
-
-def test_worker_starts_if_a_tasks_backend_needs_a_request() -> None:
-    app = new_app()
-    base = type("PerTenant", (app.Task,), {"backend": property(lambda task: task.request.args[0])})
-    app.task(new_app, name="own", shared=False, base=base)
-    JobConsumer.update_strategies(consumer := Mock(app=app))
-    consumer._inherited.update_strategies.assert_called_once()
 
 
 def test_application_keeps_its_own_consumer_class() -> None:
