@@ -62,7 +62,7 @@ class WorkerDrain:
         self._turns: DrainTurns | None = None  # While this member drains.
         self._workers: dict[WorkerId, _Worker] = {}
         self._awaited: list[AwaitedQueues] = []
-        self.unmoved_sessions: set[bytes] = set()  # Those whose resumable jobs this member still waits for.
+        self._unmoved_sessions: set[bytes] = set()
 
     def count_paused_connections(self) -> int:
         return sum([len(each.pauses) for each in self._workers.values()])
@@ -140,7 +140,7 @@ class WorkerDrain:
     def _close_idle_workers(self) -> bool:
         """Close the connections of the workers that hold nothing on any member, and return whether others are left."""
         leaseholders = self._list_remote_leaseholders()
-        unmoved, busy = self._name_workers(self.unmoved_sessions), self._name_workers(leaseholders)
+        unmoved, busy = self._name_workers(self._unmoved_sessions), self._name_workers(leaseholders)
         for name, worker in self._list_waiting().items():
             if self._measure_load(worker, leaseholders) is WorkerLoad.IDLE:
                 for pause in worker.pauses.values():
@@ -255,9 +255,13 @@ class WorkerDrain:
         listed = filter(None, map(self._context.machine().connection_of, sessions))
         return {WorkerId.of(each.info.address, each.user) for each in listed}
 
+    def set_unmoved_sessions(self, sessions: set[bytes]) -> None:
+        """Set the sessions whose resumable jobs this member still waits for. Their workers may send and return."""
+        self._unmoved_sessions = sessions
+
     def has_unmoved_worker(self, connection: AmqpConnection) -> bool:
-        """Return whether a connection that has no session yet may be of a worker with `unmoved_sessions`."""
-        user, unmoved = connection.username, self._name_workers(self.unmoved_sessions)
+        """Return whether a connection that has no session yet may belong to a worker with an unmoved session."""
+        user, unmoved = connection.username, self._name_workers(self._unmoved_sessions)
         return any(each == WorkerId.of(connection.wire.address, user or each.user) for each in unmoved)
 
     def _list_remote_leaseholders(self) -> set[bytes]:

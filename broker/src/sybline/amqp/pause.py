@@ -13,6 +13,7 @@ from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.state_machine.vhosts.names import QueueKey
 
 _WITHHELD_S_MAX: Final = 2.0  # Messages wait this long for an idle connection whose worker is busy on another one.
+_SHUTTING_DOWN: Final = "this member is shutting down"
 
 
 class ConnectionPause:
@@ -112,6 +113,11 @@ class ConnectionPause:
         )
 
 
-def request_reconnect(connection: AmqpConnection, why: str = "this member is shutting down") -> None:
-    """Close a connection with the code on which clients reconnect."""
-    connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, f"{why}; connect again"), NO_METHOD)
+def request_reconnect(connection: AmqpConnection, why: str = _SHUTTING_DOWN) -> None:
+    """Close a connection so that its client reconnects."""
+    connection.fail(reconnect_error(why), NO_METHOD)
+
+
+def reconnect_error(why: str = _SHUTTING_DOWN) -> AmqpError:
+    """Return an error with the code on which clients reconnect."""
+    return AmqpError(ReplyCode.CONNECTION_FORCED, f"{why}; connect again")

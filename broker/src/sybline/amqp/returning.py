@@ -39,7 +39,7 @@ async def wait_for_returning_workers(
         connected = {each for each in sessions if each in connections and connections[each].is_open}
         closed_s = {each: closed_s.get(each, now_s) for each in sessions - connected}
         absences_s = {each: now_s - at_s for each, at_s in closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}
-        workers.unmoved_sessions = connected | absences_s.keys()
+        workers.set_unmoved_sessions(connected | absences_s.keys())
         has_returned = bool(connected - earlier)
         if draining.done() and not (has_returned or absences_s):
             return

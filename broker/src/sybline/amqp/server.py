@@ -15,7 +15,7 @@ from sybline.amqp import dead_members
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.draining import WorkerDrain
-from sybline.amqp.pause import ConnectionPause, request_reconnect
+from sybline.amqp.pause import ConnectionPause, reconnect_error, request_reconnect
 from sybline.amqp.returning import may_return, wait_for_returning_workers
 from sybline.amqp.wire import enable_keepalive
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
@@ -221,7 +221,7 @@ class AmqpServer:
     def _admit(self, connection: AmqpConnection) -> None:
         if self._is_reopened:
             if not (may_return(connection.client.properties) and self._workers.has_unmoved_worker(connection)):
-                raise AmqpError(ReplyCode.CONNECTION_FORCED, "this member is shutting down; connect again")
+                raise reconnect_error()
             connection.client.has_returned = True
             ConnectionPause(connection)  # Celery's prefork pool reports no result until its worker has reconnected.
         if len(self._connections) >= self._capacity:

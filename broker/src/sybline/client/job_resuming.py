@@ -104,7 +104,7 @@ class Resumer:
     def __init__(
         self, options: ResumeOptions, connect: Callable[[], ResumingConnection], *, has_queues: bool = True
     ) -> None:
-        """`has_queues` says whether the framework declares exclusive queues."""
+        """With `has_queues`, the framework declares exclusive queues, which are kept until it has reconnected."""
         self._has_queues = has_queues
         self.options, self.leases, self._connect = options, WorkerLeases(), connect
         self._secret, self._numbers = secrets.token_hex(16), count()

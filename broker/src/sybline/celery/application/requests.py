@@ -142,9 +142,8 @@ class JobRequest(Extension):
         return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
 
     def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
-        has_succeeded = not options.get("return_ok") and ", in mark_as_done\n" in chain_of(
-            exc_info
-        )  # The backend has failed.
+        is_from_backend = ", in mark_as_done\n" in chain_of(exc_info)  # It could not store a success.
+        has_succeeded = is_from_backend and not options.get("return_ok")
         throws = (not has_succeeded and self.task.throws) or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
@@ -162,7 +161,7 @@ class JobRequest(Extension):
             else:
                 self._inherited.on_failure(exc_info, *values, **options)
                 has_failed = True
-            if self.is_unstored and ", in mark_as_done\n" in chain_of(exc_info):
+            if self.is_unstored and is_from_backend:
                 self._error_text = given_up.SUCCEEDED_TEXT
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
                 self._send_ack(self._error_text if has_failed else "")
