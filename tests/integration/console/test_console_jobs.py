@@ -124,6 +124,15 @@ async def test_members_start_is_a_warning_only_if_figures_predate_it(
     await page.unroute_all(behavior="ignoreErrors")
 
 
+async def test_page_of_a_job_names_the_command_that_also_finds_it_in_a_stream(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("pay")
+        await broker.publish("pay", b"[[1], {}, {}]", headers("due"))
+    await log_in(page)
+    await move_to(page, "/job?name=pay&id=due")
+    await expect(page.locator(".job-page .command code")).to_have_text("sybline queues job pay due")
+
+
 async def test_cluster_without_jobs_speaks_of_messages(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await broker.create_queue("events")

@@ -146,6 +146,7 @@ async def test_stopping_member_neither_waits_for_the_jobs_nor_requeues_them(amqp
 async def test_stopping_member_admits_only_a_returning_worker_and_waits_for_its_ack(amqp: Amqp, monkeypatch) -> None:
     monkeypatch.setattr(returning, "_MOVE_S", 0.01)
     monkeypatch.setattr(returning, "_RETURN_S", 3600)
+    await amqp.api.add_user("ann")
     worker, _ = await start_jobs(amqp, b"job")
     stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
     await worker.client.wait_for_end()
@@ -153,6 +154,9 @@ async def test_stopping_member_admits_only_a_returning_worker_and_waits_for_its_
         await client.drop()
     await until(lambda: any(each["event"] == "amqp_port_reopened" for each in amqp.logs))
     assert ending(await (await amqp.dial()).log_in()) == ("connection", 320)
+    other = {"sybline.resume": {"worker": SECRET.upper(), "connection": 0}}
+    for user, host in (("ann", ""), (ADMIN, "127.0.0.2")):
+        assert ending(await (await amqp.dial(host=host)).log_in(user, properties=other)) == ("connection", 320)
     [job] = await fetch_resumed(later := await connect(amqp, 1, connections=[0]))
     await later.call("basic.consume", queue="q")
     later.publish("q", b"for another member")

@@ -47,6 +47,20 @@ def test_reader_resumes_at_its_offset_unless_the_stream_is_shorter(tmp_path: Pat
         assert [read(offset) for offset in range(4)] == [["a", "b"], ["b"], [], ["a", "b"]]
 
 
+@pytest.mark.slow
+def test_revocation_and_task_are_dated_by_one_clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With freezegun's `tz_offset`, Celery's `now` differs from `time.time`."""
+    monkeypatch.setattr("celery.app.base.to_utc", lambda now: now - timedelta(hours=5))
+    with Cluster(tmp_path, members=1, amqp=True) as cluster, connected_app(cluster.amqp_url(1)) as app:
+        asyncio.run(cluster.start_and_wait())
+        app.send_task("report", queue="reports").revoke()
+        found: list[bytes] = []
+        with app.connection_for_read() as connection:
+            open_stream(app, connection).catch_up(found.append, 0)
+            sent_s = connection.channel().basic_get("reports").properties["timestamp"]
+    assert 0 <= records.decode_record(*found)[1] - sent_s < HANG_S
+
+
 def test_stamp_from_the_command_line_covers_only_its_value() -> None:
     revoked = records.RevokedKeys()
     revoked.add(records.keys_of_command("revoke_by_stamped_headers", {"headers": ["run=1"]}), 0)

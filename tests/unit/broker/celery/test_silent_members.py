@@ -298,6 +298,14 @@ def test_busy_worker_leaves_only_a_member_that_could_have_been_heard(unread, may
         WatchedConnection.check_unread(connection, 5, may_ping=may_ping)
 
 
+@pytest.mark.parametrize("may_ping", [True, False])
+def test_worker_with_a_full_socket_writes_to_notice_that_its_member_has_closed_it(may_ping: bool) -> None:
+    connection = Mock(bytes_recv=0, bytes_sent=0, _heard=(0, 0), _frames_sent=0, _unheard_s=0, _unsent_s=0)
+    connection._count_unread_bytes.return_value, connection.watch.worker_limit_s = 1 << 16, 5
+    WatchedConnection.check_unread(connection, 1, may_ping=may_ping)
+    assert connection._inherited.send_heartbeat.called == may_ping
+
+
 @slow
 async def test_command_keeps_kombus_retries_whatever_the_policy_for_tasks() -> None:
     def program(scene: Scene) -> None:

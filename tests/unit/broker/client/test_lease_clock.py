@@ -1,7 +1,10 @@
 """The client counts the consumer timeout of prefetched messages on its own clock."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from sybline import Message
 from sybline.client import message as message_module
 from tests.support.waiting import wait_for
 
@@ -91,3 +94,8 @@ async def test_program_that_polls_less_often_than_its_timeout_gets_its_messages(
         pass_time(api, monkeypatch, 6)
         assert [(message := await rare.receive(0)) and message.body for _ in range(2)] == [b"1", b"2"]
         assert message.deliveries == 1
+
+
+def test_message_can_be_built_without_the_time_of_its_receipt():
+    message = Message(Mock(), 7, b"body", Mock())
+    assert (message.id, message.body) == (7, b"body")

@@ -1,5 +1,6 @@
 """The console's HTTP responses, tested without a browser."""
 
+import asyncio
 import json
 import re
 from collections.abc import AsyncIterator
@@ -7,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from sybline.client import job_queues
 from sybline.client.access import Access
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
@@ -14,6 +16,7 @@ from tests.support.api_server import CLUSTER_ID, serving_api
 from tests.support.cluster import ADMIN
 from tests.support.console_requests import LOGIN, ask, log_in
 from tests.support.manual_clock import ManualClock
+from tests.support.python_client import connect
 
 
 @pytest.fixture
@@ -147,3 +150,24 @@ async def test_malformed_or_unauthenticated_api_requests_get_a_json_error(
 @pytest.mark.parametrize("base", ["http://a:port/", "http://a/x;Domain=b/", "http://[/", "nothing"])
 async def test_a_malformed_base_url_is_rejected(app: Any, base: str) -> None:
     assert (await ask(app, "/api/login", LOGIN, **{"sybline-console": base})).status == 400
+
+
+async def test_open_pages_leave_scans_to_other_programs(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def note_overlap(*values: Any) -> Any:
+        async with scans:
+            overlaps.append(scans.locked())
+            return await count_retries(*values)
+
+    count_retries, scans, overlaps = job_queues.count_retries, asyncio.Semaphore(2), list[bool]()
+    monkeypatch.setattr(job_queues, "count_retries", note_overlap)
+    async with serving_api() as api, connect(api) as broker:
+        await broker.create_queue("pay")
+        await broker.publish("pay", b"job")
+        gateway = Gateway(Access((api.address,), "", ""))
+        app = Console(gateway, ManualClock(), is_secure=False).build_app()
+        cookie = (await log_in(app, "console.example")).OutputString([])
+        polls = (ask(app, "/api/retries?name=pay", b"", method="GET", cookie=cookie) for _ in range(20))
+        responses = await asyncio.gather(*polls)
+        await gateway.close()
+    assert all(json.loads(each.body)["is_complete"] for each in responses)
+    assert overlaps == [False] * 20
