@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, class_and_method_ids
 from sybline.amqp.context import AmqpContext, Client
-from sybline.amqp.grace import FORCED_CLOSE_GRACE_S, release_after_grace
+from sybline.amqp.grace import FORCED_CLOSE_GRACE_S, IDLE_GRACE_S, release_after_grace
 from sybline.amqp.intake import InputBackpressure
 from sybline.amqp.locks import wait_for_stale_exclusive_lock
 from sybline.amqp.publisher import AmqpPublisher
@@ -303,6 +303,8 @@ class AmqpConnection:
         self._context.errors[error.code] += 1
         if error.code == ReplyCode.CONNECTION_FORCED:
             self._grace_s = max(FORCED_CLOSE_GRACE_S, self.client.resume_grace_s)
+            if self._context.is_leaving and not any(each.consumers.tags.unacked for each in self.channels.values()):
+                self._grace_s = IDLE_GRACE_S
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
         is_notable = self._has_credential_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
         write = log.info if is_notable else log.debug

@@ -48,6 +48,7 @@ class AmqpContext:
         self.needs_certificate = needs_certificate
         self.ack_timeout_s = ack_timeout_s or math.inf
         self.is_cut_off = False  # This member has had no leader for AMQP_LEADERLESS_S_MAX.
+        self.is_leaving = False  # The member drains before its removal, which waits until its sessions have ended.
         self.is_stopping_alone = False  # The only member stops, so no other one takes the acks of its workers.
         self.errors = Counter[int]()  # Closed channels and connections, by reply code.
         self.unroutable = 0

@@ -8,6 +8,7 @@ from sybline.amqp.context import Client
 from sybline.delivery.consumer import LEASE_MS
 
 FORCED_CLOSE_GRACE_S: Final = LEASE_MS / 1000  # The member has closed the connection, so the worker is not to blame.
+IDLE_GRACE_S: Final = 2.0  # That of a worker without jobs at a leaving member, whose removal waits for it.
 _POLL_S: Final = 0.5
 
 

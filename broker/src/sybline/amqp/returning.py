@@ -21,27 +21,45 @@ def may_return(client_properties: Mapping[str, Any]) -> bool:
     return RESUME_CAPABILITY in client_properties or NOTICES_PROPERTY in client_properties
 
 
-async def wait_for_returning_workers(
-    list_connections: Callable[[], Mapping[bytes, AmqpConnection]],
-    workers: WorkerDrain,
-    set_port_open: Callable[[bool], None],
-    draining: asyncio.Task[None],
-    within_s: float,
-) -> None:
-    """Return once the drain has ended, and each worker has moved, has finished its jobs here, or has not returned."""
-    clock = asyncio.get_running_loop().time
-    earlier, ends_s = set(list_connections()), clock() + within_s
-    resumable, closed_s = set[bytes](), dict[bytes, float]()
-    while (now_s := clock()) < ends_s:
-        connections = list_connections()
-        resumable |= {session for session, each in connections.items() if each.is_resumable}
-        sessions = resumable & workers.list_own_leaseholders()
+class ReturningWorkers:
+    """The workers with resumable jobs here. They outlast a cancelled `wait`, as SIGTERM may interrupt a drain."""
+
+    def __init__(
+        self,
+        list_connections: Callable[[], Mapping[bytes, AmqpConnection]],
+        workers: WorkerDrain,
+        set_port_open: Callable[[bool], None],
+    ) -> None:
+        self._list_connections, self._workers, self._set_port_open = list_connections, workers, set_port_open
+        self._resumable: set[bytes] = set()  # The sessions that this drain has seen, also of closed connections.
+        self._closed_s: dict[bytes, float] = {}
+        self._had_jobs = False
+
+    async def wait(self, draining: asyncio.Task[None], within_s: float) -> None:
+        """Wait until `draining` is done, and each worker has moved, has finished its jobs, or has not returned."""
+        clock = asyncio.get_running_loop().time
+        ends_s, self._closed_s = clock() + within_s, {}
+        try:
+            while (now_s := clock()) < ends_s:
+                has_returned, absences_s = self._find_unmoved(now_s)
+                if draining.done() and not (has_returned or absences_s):
+                    break
+                self._set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s))
+                await asyncio.sleep(_POLL_S)
+        finally:
+            self._set_port_open(False)
+        if self._had_jobs:  # They may have moved to a member that stops too.
+            await self._workers.wait_for_other_stops(ends_s - clock())
+        self._had_jobs, self._resumable = False, set()
+
+    def _find_unmoved(self, now_s: float) -> tuple[bool, list[float]]:
+        """Return whether a worker has returned with jobs, and for how long each one that still may has been absent."""
+        connections = self._list_connections()
+        self._resumable |= {session for session, each in connections.items() if each.is_resumable}
+        sessions = self._resumable & self._workers.list_own_leaseholders()
+        self._had_jobs |= bool(sessions)
         connected = {each for each in sessions if each in connections and connections[each].is_open}
-        closed_s = {each: closed_s.get(each, now_s) for each in sessions - connected}
-        absences_s = {each: now_s - at_s for each, at_s in closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}
-        workers.set_unmoved_sessions(connected | absences_s.keys())
-        has_returned = bool(connected - earlier)
-        if draining.done() and not (has_returned or absences_s):
-            return
-        set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s.values()))
-        await asyncio.sleep(_POLL_S)
+        self._closed_s = {each: self._closed_s.get(each, now_s) for each in sessions - connected}
+        absences_s = {each: now_s - at_s for each, at_s in self._closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}
+        self._workers.set_unmoved_sessions(connected | absences_s.keys())
+        return any(connections[each].client.has_returned for each in connected), list(absences_s.values())

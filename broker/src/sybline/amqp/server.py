@@ -16,7 +16,7 @@ from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.draining import WorkerDrain
 from sybline.amqp.pause import ConnectionPause, reconnect_error, request_reconnect
-from sybline.amqp.returning import may_return, wait_for_returning_workers
+from sybline.amqp.returning import ReturningWorkers, may_return
 from sybline.amqp.wire import enable_keepalive
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.telemetry.amqp_metrics import AmqpCounts
@@ -47,16 +47,21 @@ class AmqpServer:
         self._listener: socket.socket | None = None
         self._acceptor: Acceptor | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self.is_leaving = False  # The member drains before its removal, so it is not ready.
         self._is_reopened = False  # During a drain, it admits only the workers that return.
         self._releasing: asyncio.Task[None] | None = None
         self._workers = WorkerDrain(context, self._list_connections)
+        self._returning = ReturningWorkers(self._list_connections, self._workers, self._set_reopened)
         self._following: asyncio.Task[None] | None = None
         # The connections that are not open yet, oldest first, with their arrival and the task that attaches them.
         self._logging_in: OrderedDict[AmqpConnection, tuple[float, asyncio.Task[None]]] = OrderedDict()
         self._connections: set[AmqpConnection] = set()
         self._leaderless_s = 0.0
         self._deleted_queues = 0
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether the member drains before its removal, so that it is not ready."""
+        return self._context.is_leaving
 
     def bind(self) -> None:
         """Open the port. Clients wait in its backlog until `start`.
@@ -106,12 +111,7 @@ class AmqpServer:
         self._stop_admitting()
         async with asyncio.TaskGroup() as tasks:
             draining = tasks.create_task(self._workers.wait_for_workers(within_s, 1 if is_alone else turns))
-            try:
-                await wait_for_returning_workers(
-                    self._list_connections, self._workers, self._set_reopened, draining, within_s
-                )
-            finally:
-                self._set_reopened(False)
+            await self._returning.wait(draining, within_s)
 
     def _set_reopened(self, is_open: bool) -> None:
         """Open or close the port during a drain, for the workers that cannot move."""
@@ -140,7 +140,7 @@ class AmqpServer:
         while True:
             await self._workers.wait_for_request()
             log.info("amqp_drain_requested")
-            self.is_leaving = True
+            self._context.is_leaving = True
             await asyncio.sleep(unready_s)
             await self.wait_for_acks(within_s, turns)
             for connection in self._connections:
@@ -148,7 +148,7 @@ class AmqpServer:
             await self._workers.wait_until_request_expires()
             self.bind()
             self._admit_connections()
-            self.is_leaving = False
+            self._context.is_leaving = False
             log.info("amqp_drain_request_expired")
 
     def _stop_admitting(self) -> None:

@@ -11,6 +11,7 @@ from sybline.state_machine import commands as c
 from tests.support import python_client
 from tests.support.amqp import Amqp, Channel, Method, serving_amqp
 from tests.support.api_server import ADMIN
+from tests.support.waiting import HANG_S
 from tests.unit.broker.amqp.steps import (
     ONE_ATTEMPT,
     counts,
@@ -177,6 +178,50 @@ async def test_stopping_member_keeps_the_connections_on_which_an_unmoved_job_may
     assert ending(await worker.client.wait_for_end()) == ("connection", 320)
     await stopping
     assert amqp.connection_of(sender.client).is_open
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+async def test_stop_during_a_drain_still_waits_for_the_worker(amqp: Amqp, monkeypatch, has_returned: bool) -> None:
+    async def wait_for_port(times: int) -> None:
+        await until(lambda: [each["event"] for each in amqp.logs].count("amqp_port_reopened") == times)
+
+    monkeypatch.setattr(returning, "_MOVE_S", 0.01)
+    monkeypatch.setattr(returning, "_RETURN_S", 3600)
+    worker, _ = await start_jobs(amqp, b"job")
+    requested = asyncio.create_task(amqp.server.wait_for_acks(3600))
+    await worker.client.wait_for_end()
+    for client in amqp.clients:
+        await client.drop()
+    await wait_for_port(1)
+    if has_returned:
+        await fetch_resumed(await connect(amqp, 1, connections=[0]))
+    requested.cancel()
+    await asyncio.wait([requested])
+    stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
+    await wait_for_port(2)
+    [job] = await fetch_resumed(later := await connect(amqp, 2, connections=[0, 1]))
+    later.send("basic.ack", delivery_tag=job["delivery_tag"])
+    await stopping
+    assert counts(amqp) == (0, 0)
+
+
+@pytest.mark.slow
+async def test_removal_waits_for_the_grace_only_of_a_worker_with_jobs(amqp: Amqp, monkeypatch) -> None:
+    monkeypatch.setattr(connection, "FORCED_CLOSE_GRACE_S", 3600)
+    monkeypatch.setattr(connection, "IDLE_GRACE_S", 0.01)
+    monkeypatch.setattr(returning, "_MOVE_S", 3600)
+    await start_jobs(amqp, b"job")
+    await connect(amqp, 0, secret=SECRET.upper())
+    await amqp.context.activity.request_drain(amqp.api.log.status().member, HANG_S)
+    leaving = asyncio.create_task(amqp.server.drain_on_request(unready_s=0, within_s=3600, turns=1))
+    for client in amqp.clients[-2:]:
+        await client.wait_for_end()
+    for client in amqp.clients:
+        await client.drop()
+    await until(lambda: len(list(amqp.api.log.machine.connections())) == 1)
+    assert counts(amqp) == (0, 1)
+    leaving.cancel()
+    await asyncio.wait([leaving])
 
 
 async def test_only_member_waits_for_the_jobs(amqp: Amqp) -> None:
