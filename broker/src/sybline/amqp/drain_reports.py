@@ -17,6 +17,7 @@ CALLS_MAX: Final = 24  # Of each list in `AwaitedQueues`, so that those of all m
 _DEADLINE_S: Final = 1.0  # Of each request to the leader.
 _STOPS_KEY: Final = msgpack.encode(("drain", "stops"))
 _TURNS_KEY: Final = msgpack.encode(("drain", "turns"))  # Release 0.7.0 ignores it, and pauses all workers at once.
+_EXITS_KEY: Final = msgpack.encode(("drain", "exits"))  # Unlike a stop, an exit pauses no worker.
 _AWAITED_KEY: Final = msgpack.encode(("drain", "awaited"))
 
 
@@ -47,6 +48,7 @@ class AwaitedQueues(Struct, array_like=True, frozen=True):
 
 _paused: Final = msgpack.Decoder(PausedWorker)
 _turns: Final = msgpack.Decoder(tuple[bytes, WorkerId | None])
+_exits: Final = msgpack.Decoder(tuple[int, int])
 _awaited: Final = msgpack.Decoder(AwaitedQueues)
 
 
@@ -65,6 +67,14 @@ class DrainReports:
         stops, *turns = await self._activity.query_values([_STOPS_KEY, _TURNS_KEY], lambda: _DEADLINE_S) or [[]]
         next_worker = dict(map(_turns.decode, chain(*turns)))
         return {each: next_worker.get(each) for each in stops}
+
+    async def announce_exit(self, member: int, now_ms: int) -> None:
+        await self._activity.report_values({_EXITS_KEY: msgpack.encode((member, now_ms))}, _DEADLINE_S)
+
+    async def list_exits(self, *, since_ms: int) -> set[int]:
+        """Return the members that have announced their exit since this log time."""
+        exits = await self._activity.query_values([_EXITS_KEY], lambda: _DEADLINE_S)
+        return {member for member, at_ms in map(_exits.decode, chain(*exits)) if at_ms >= since_ms}
 
     async def exchange(
         self, workers: Mapping[WorkerId, PausedWorker], awaited: AwaitedQueues

@@ -116,14 +116,6 @@ class WorkerDrain:
         finally:
             self._turns = None
 
-    async def wait_for_other_stops(self, within_s: float) -> None:
-        """Wait for the jobs at other stopping members, whose acks may need this one for a majority."""
-        with suppress(SyblineError, TimeoutError):  # Without a leader no ack commits. Those members log their timeout.
-            async with asyncio.timeout(within_s):
-                others = (await self._reports.list_stops()).keys() - {self._process}
-                while self._list_leaseholders(others):  # noqa: ASYNC110 - no event announces their end
-                    await asyncio.sleep(_ROUND_S)
-
     def _move_workers(self, turns: DrainTurns) -> bool:
         """Begin a turn if it is time, close the paused workers that are idle, and return whether any is left."""
         # A stop outlasts its last paused worker by `_LINGER_S`, in which that one gets back to work.

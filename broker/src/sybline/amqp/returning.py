@@ -33,7 +33,6 @@ class ReturningWorkers:
         self._list_connections, self._workers, self._set_port_open = list_connections, workers, set_port_open
         self._resumable: set[bytes] = set()  # The sessions that this drain has seen, also of closed connections.
         self._closed_s: dict[bytes, float] = {}
-        self._had_jobs = False
 
     async def wait(self, draining: asyncio.Task[None], within_s: float) -> None:
         """Wait until `draining` is done, and each worker has moved, has finished its jobs, or has not returned."""
@@ -48,16 +47,13 @@ class ReturningWorkers:
                 await asyncio.sleep(_POLL_S)
         finally:
             self._set_port_open(False)
-        if self._had_jobs:  # They may have moved to a member that stops too.
-            await self._workers.wait_for_other_stops(ends_s - clock())
-        self._had_jobs, self._resumable = False, set()
+        self._resumable = set()
 
     def _find_unmoved(self, now_s: float) -> tuple[bool, list[float]]:
         """Return whether a worker has returned with jobs, and for how long each one that still may has been absent."""
         connections = self._list_connections()
         self._resumable |= {session for session, each in connections.items() if each.is_resumable}
         sessions = self._resumable & self._workers.list_own_leaseholders()
-        self._had_jobs |= bool(sessions)
         connected = {each for each in sessions if each in connections and connections[each].is_open}
         self._closed_s = {each: self._closed_s.get(each, now_s) for each in sessions - connected}
         absences_s = {each: now_s - at_s for each, at_s in self._closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}

@@ -15,6 +15,7 @@ from sybline.amqp import dead_members
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.draining import WorkerDrain
+from sybline.amqp.majority import MajorityHold
 from sybline.amqp.pause import ConnectionPause, reconnect_error, request_reconnect
 from sybline.amqp.returning import ReturningWorkers, may_return
 from sybline.amqp.wire import enable_keepalive
@@ -51,6 +52,7 @@ class AmqpServer:
         self._releasing: asyncio.Task[None] | None = None
         self._workers = WorkerDrain(context, self._list_connections)
         self._returning = ReturningWorkers(self._list_connections, self._workers, self._set_reopened)
+        self.majority = MajorityHold(context)
         self._following: asyncio.Task[None] | None = None
         # The connections that are not open yet, oldest first, with their arrival and the task that attaches them.
         self._logging_in: OrderedDict[AmqpConnection, tuple[float, asyncio.Task[None]]] = OrderedDict()

@@ -96,6 +96,7 @@ class MemberProcess:
         self._amqp = build_amqp_server(settings, self._api, self._tls, capacity=self._amqp_capacity)
         self._register_metric_sources()
         self._takeover, self._given_passwords = self._build_definitions_watchers()
+        self._announcing_exit: asyncio.Task[None] | None = None
         self._is_started = False
         self._unreadiness = UnreadinessLog(self._clock)
         self._is_draining = False
@@ -244,6 +245,8 @@ class MemberProcess:
             await self._transfer_leadership()
         if failing is not None:
             failing.cancel()
+        if self._announcing_exit is not None:
+            self._announcing_exit.cancel()
         await self._member.stop()
         if self._logging_losses is not None:
             self._logging_losses.cancel()
@@ -283,7 +286,11 @@ class MemberProcess:
         assert self._amqp is not None
         drain_s = 0.0 if self._member.status().removed else self._settings.amqp.drain_s
         ends_s = self._clock.monotonic_s() + limits.CALLS_END_S_MAX + max(0.0, drain_s - limits.AMQP_DRAIN_S_DEFAULT)
-        await self._amqp.wait_for_acks(drain_s, self._settings.amqp.drain_turns, is_alone=self._is_only_member())
+        drained_s, is_alone = self._clock.monotonic_s() + drain_s, self._is_only_member()
+        self._announcing_exit = supervise(self._amqp.majority.announce_exit(), name="exit notice", die=end_process)
+        await self._amqp.wait_for_acks(drain_s, self._settings.amqp.drain_turns, is_alone=is_alone)
+        if not is_alone:
+            await self._amqp.majority.wait(drained_s - self._clock.monotonic_s())
         await self._amqp.drain(max(0.0, ends_s - self._clock.monotonic_s()))
 
     # --- parts ---

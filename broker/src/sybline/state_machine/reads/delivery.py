@@ -7,6 +7,7 @@ from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
@@ -132,6 +133,14 @@ class DeliveryReads:
         for session, _, holding in renewal.lease_records_of_process(self._state, process):
             if session.tokens:
                 yield Caller(session.user, session.consumer), len(holding.deadlines)
+
+    def resumable_lease_starts(self) -> Iterator[tuple[int, int]]:
+        """Yield the member and the start in log time of each range that is leased by a worker that resumes (T-16)."""
+        for session, queue, holding in renewal.lease_records_of_process(self._state, b""):
+            listed = listing.connection_of(self._state, session.consumer)
+            if listed is not None and subscriptions.find_worker(self._state, listed.session):
+                spans = filter(None, map(queue.leased.at, holding.deadlines))
+                yield from ((listed.info.member, each.since_ms) for each in spans)
 
     def body_position(self, queue: QueueKey, message_id: int) -> int | None:
         """Return the log position of a message's body.
