@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.amqp import AmqpClient, Channel
-from tests.support.cluster import Cluster
+from tests.support.cluster import STOPPED_S, Cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.integration
@@ -43,19 +43,27 @@ class Scene:
     async def move(self, channel: Channel, *, stop: int, to: int) -> Channel:
         self.members[stop].signal(signal.SIGTERM)
         assert (await channel.client.wait_for_end())["reply_code"] == 320
+        if to == stop:
+            await self.wait_for_event(stop, "amqp_port_reopened")
         channel = await self.connect(to)
         assert (await channel.call("basic.get", queue="amq.sybline.resume")).body == b"job"
         return channel
 
-    async def wait_until_staying(self, member: int) -> None:
-        async def stays() -> bool:
+    async def stop_second_member(self) -> None:
+        """Stop member 2 after the exit of member 1, and wait until it stays."""
+        await self.wait_for_exit(1)
+        self.members[2].signal(signal.SIGTERM)
+        await self.wait_for_event(2, "amqp_drain_keeps_majority")
+
+    async def wait_for_event(self, member: int, event: str) -> None:
+        async def is_logged() -> bool:
             assert self.members[member].is_running
-            return "amqp_drain_keeps_majority" in self.members[member].log_text()
+            return event in self.members[member].log_text()
 
-        await wait_until(stays, what=f"member {member} to keep the majority", poll_s=0.1)
+        await wait_until(is_logged, what=f"{event} of member {member}", poll_s=0.1)
 
-    async def wait_for_exit(self, member: int) -> None:
-        assert await asyncio.to_thread(self.members[member].wait_stopped) == 0
+    async def wait_for_exit(self, member: int, deadline_s: float = STOPPED_S) -> None:
+        assert await asyncio.to_thread(self.members[member].wait_stopped, deadline_s) == 0
 
 
 async def start_scene(stack: AsyncExitStack, folder: Path, drain_s: int = 300) -> Scene:
@@ -73,9 +81,7 @@ async def stack() -> AsyncIterator[AsyncExitStack]:
 async def test_second_member_to_stop_stays_for_the_running_job_but_not_for_a_later_one(stack, tmp_path) -> None:
     scene = await start_scene(stack, tmp_path)
     worker = await scene.move(await scene.start_job(1), stop=1, to=3)
-    await scene.wait_for_exit(1)
-    scene.members[2].signal(signal.SIGTERM)
-    await scene.wait_until_staying(2)
+    await scene.stop_second_member()
     await worker.call("basic.consume", queue="jobs")
     worker.publish("jobs", b"later")
     await worker.receive()
@@ -85,30 +91,45 @@ async def test_second_member_to_stop_stays_for_the_running_job_but_not_for_a_lat
     await scene.wait_for_exit(2)
 
 
-async def test_members_that_stop_at_once_stay_through_an_election(stack, tmp_path) -> None:
+async def test_member_stays_for_a_later_job_at_another_stopping_member(stack, tmp_path) -> None:
     scene = await start_scene(stack, tmp_path)
-    leader = await scene.members.wait_leader()
-    other, last = {1, 2, 3} - {leader}
-    worker = await scene.start_job(last)
-    scene.members[last].pause()  # Neither may count on it, and the leader changes.
-    for each in (leader, other):
-        scene.members[each].signal(signal.SIGTERM)
-    for each in (leader, other):
-        await scene.wait_until_staying(each)
-    scene.members[last].resume()
-    await asyncio.sleep(EXIT_S)
-    assert all(scene.members[each].is_running for each in (leader, other))
+    worker = await scene.start_job(3)
+    scene.members[1].signal(signal.SIGTERM)
+    await scene.stop_second_member()
+    worker.publish("jobs", b"job")
+    await worker.receive()
+    worker = await scene.move(worker, stop=3, to=3)
+    await worker.call("basic.get", queue="amq.sybline.resume")
+    scene.members[1].start()
+    await scene.members.wait_serving(1)
     worker.send("basic.ack", delivery_tag=1)
-    for each in (leader, other):
-        await scene.wait_for_exit(each)
+    await asyncio.sleep(EXIT_S)
+    assert scene.members[2].is_running
+    worker.send("basic.ack", delivery_tag=2)
+    for member in (2, 3):
+        await scene.wait_for_exit(member)
+
+
+async def test_member_stays_without_a_leader_and_exits_once_the_majority_is_back(stack, tmp_path) -> None:
+    scene = await start_scene(stack, tmp_path)
+    await scene.start_job(3)
+    scene.members[1].signal(signal.SIGTERM)
+    await scene.stop_second_member()
+    scene.members[3].pause()
+    await asyncio.sleep(EXIT_S)
+    scene.members[3].resume()
+    assert scene.members[2].is_running
+    scene.members[1].start()
+    await scene.wait_for_exit(2)
 
 
 async def test_rolling_restart_does_not_wait_for_the_job(stack, tmp_path) -> None:
     scene = await start_scene(stack, tmp_path)
-    worker = await scene.start_job(1)
-    for member in (1, 2):
-        worker = await scene.move(worker, stop=member, to=member + 1)
-        await asyncio.to_thread(scene.members[member].wait_stopped, 10)  # The leader forgets a report after 15 s.
+    first, second = {1, 2, 3} - {await scene.members.wait_leader()}  # A new leader would forget the first one's exit.
+    worker = await scene.start_job(first)
+    for member, other in ((first, second), (second, first)):
+        worker = await scene.move(worker, stop=member, to=other)
+        await scene.wait_for_exit(member, 10)  # The leader forgets a report after 15 s.
         scene.members[member].start()
         await scene.members.wait_serving(member)
 
@@ -116,8 +137,6 @@ async def test_rolling_restart_does_not_wait_for_the_job(stack, tmp_path) -> Non
 async def test_member_stays_for_no_longer_than_the_drain_time(stack, tmp_path) -> None:
     scene = await start_scene(stack, tmp_path, drain_s=5)
     await scene.start_job(3)
-    scene.members[1].kill()
-    await scene.members.wait_leader(among={2, 3})
-    scene.members[2].signal(signal.SIGTERM)
-    await scene.wait_until_staying(2)
+    scene.members[1].signal(signal.SIGTERM)
+    await scene.stop_second_member()
     await scene.wait_for_exit(2)
