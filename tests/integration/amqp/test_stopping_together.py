@@ -140,3 +140,4 @@ async def test_member_stays_for_no_longer_than_the_drain_time(stack, tmp_path) -
     scene.members[1].signal(signal.SIGTERM)
     await scene.stop_second_member()
     await scene.wait_for_exit(2)
+    assert "amqp_drain_ends_majority" in scene.members[2].log_text()

@@ -34,7 +34,7 @@ class MajorityHold:
         self._reports = DrainReports(context.activity)
         self._term, self._term_seen_s = 0, 0.0  # Since when the leader of this term has known of this exit.
         self._exiting: set[int] = set()
-        self._is_logged = False
+        self._was_needed = False
 
     async def announce_exit(self) -> None:
         """Tell the other members not to count on this one. Runs until cancelled."""
@@ -51,12 +51,16 @@ class MajorityHold:
         if self._context.machine().version < RESUMED_WORKERS:  # Each member waits for its own jobs.
             return
         began_ms = self._log.now_ms()
-        with suppress(TimeoutError):  # The workers ack when the majority is back.
+        try:
             async with asyncio.timeout(within_s):
                 while self._has_jobs(began_ms) and self._is_in_majority():
                     if await self._is_dispensable():
                         return
                     await asyncio.sleep(_ROUND_S)
+        except TimeoutError:
+            if self._was_needed:
+                advice = "running jobs repeat if their workers exit before the majority is back; raise amqp.drain_s"
+                log.warning("amqp_drain_ends_majority", advice=advice)
 
     def _has_jobs(self, began_ms: int) -> bool:
         """Later jobs count only at stopping members. Elsewhere, a busy queue would always have some."""
@@ -78,10 +82,10 @@ class MajorityHold:
             view = await self._log.ask_leader_membership(deadline_s=_DEADLINE_S)
         except SyblineError:  # An election must not end the wait.
             return False
-        fit = {each.info.id for each in list_fit_voters(view, self._context.api_context.election_s)}
+        fit = {each.info.id for each in list_fit_voters(view, self._context.api_context.election_s) if each.connected}
         if len(fit - self._exiting - {self._log.status().member}) >= majority_of(len(view.configuration.voters)):
             return is_settled and view.term == term
-        if not self._is_logged:
-            self._is_logged = True
+        if not self._was_needed:
+            self._was_needed = True
             log.info("amqp_drain_keeps_majority", because="running jobs could not be acked without this member")
         return False

@@ -427,8 +427,8 @@ class AmqpSection(Section):
     drain_s: values.AmqpDrainTime = Field(
         default=limits.AMQP_DRAIN_S_DEFAULT,
         description="How long a stopping member waits for the AMQP workers that have unacked messages on any member, "
-        "and do not resume. Set it to the time that a worker needs for all that it has prefetched, "
-        "times `amqp.drain_turns`.",
+        "and either need it for a majority or do not resume. Set it to the time that a worker needs for all that "
+        "it has prefetched, times `amqp.drain_turns`.",
     )
     drain_turns: values.AmqpDrainTurns = Field(
         default=1,
