@@ -2,11 +2,17 @@
 
 import time
 
-from celery import chord, states
+from celery import chord, signals, states
 from celery_site import app
 from django.db import connections
 
 ROUNDS = 8
+
+
+@signals.worker_process_init.connect
+def forget_inherited_connection(**_):
+    """Celery does this only with DJANGO_SETTINGS_MODULE. A replaced child would read the responses for its parent."""
+    connections["default"].connection = None  # Closing it would end the parent's session.
 
 
 @app.task
