@@ -184,6 +184,7 @@ nav:
           - glossary.md
       - Releases:
           - operations/earlier-releases.md
+          - releases/0.12.0.md
           - releases/0.11.0.md
           - releases/0.10.0.md
           - releases/0.9.0.md

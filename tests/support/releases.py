@@ -25,7 +25,10 @@ SEVENTH = "47d3482f"  # 0.7.0: version 7 of the state
 EIGHTH = "3cdee376"  # 0.8.0: version 8 of the state
 NINTH = "3406f906"  # 0.9.0: version 9 of the state
 TENTH = "2a800be87"  # 0.10.0: version 10 of the state
-BY_STATE_VERSION = dict(enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH), start=1))
+ELEVENTH = "89f4142b9"  # 0.11.0: version 11 of the state
+BY_STATE_VERSION = dict(
+    enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH), start=1)
+)
 LATEST_VERSION, LATEST = max(BY_STATE_VERSION.items())
 INSTALLED = ROOT / "build" / "releases"
 INSTALL_S = 120.0

@@ -98,7 +98,7 @@ async def test_list_prints_a_table(api: Api, run: Run, capsys: pytest.CaptureFix
     api.log.configuration = with_learner(api.log.configuration, JOINER, "", NEW)
     assert await run("list") == 0
     headline, *table = capsys.readouterr().out.splitlines()
-    assert headline == "configuration 5, term 5, leader 1, confirmed by a quorum, state version 11"
+    assert headline == "configuration 5, term 5, leader 1, confirmed by a quorum, state version 12"
     assert [line.split() for line in table] == [
         ["ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE"],
         ["1", "m1", "host-1:1111", "voter", "0", "-", "Leader"],
@@ -125,7 +125,7 @@ async def test_listing_members_without_a_leader_works_only_with_the_own_view_fla
     assert await run("list", "--own-view") == 0
     headline = capsys.readouterr().out.splitlines()[0]
     assert headline == (
-        "configuration 4 (not committed yet), term 5, no leader is known, local view of member 1, state version 11"
+        "configuration 4 (not committed yet), term 5, no leader is known, local view of member 1, state version 12"
     )
 
 
