@@ -10,7 +10,7 @@ STAMP := .venv/.synced-$(call sum_of,requirements/build.txt requirements/dev.txt
 TAG ?= $(shell sed -nE 's/^version = "([^"]+)".*/\1/p' pyproject.toml)
 # Where it is set, as in many containers, each process of pytest compiles all tests again: 9 s of a core, for each of seven.
 unexport PYTHONDONTWRITEBYTECODE
-COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
+COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.14 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 RUN_SUITE = $(MAKE) --no-print-directory -f tests/suites.mk BIN=$(BIN) PYTHON=$(PYTHON) TAG=$(TAG)
 
@@ -21,8 +21,8 @@ help:
 
 # An existing environment keeps its Python. Another one would leave it with a mixture of both.
 define create_venv
-@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-  || { echo "Sybline needs Python 3.11 or newer; $$($(PYTHON) --version) is too old. Set PYTHON=…"; exit 1; }
+@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' \
+  || { echo "Sybline needs Python 3.14 or newer; $$($(PYTHON) --version) is too old. Set PYTHON=…"; exit 1; }
 @[ -x $(1)/bin/python -a -x $(1)/bin/pip ] || $(PYTHON) -m venv $(1)
 endef
 
@@ -100,7 +100,7 @@ lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions t
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
 	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 	$(COMPILE) --extra celery --extra dramatiq --group comparison pyproject.toml -o requirements/comparison/base.txt
-	for group in celery-5.{3..6} celery-batches django-outboxes sentry-2.53 time-machine; do \
+	for group in celery-5.6 celery-batches django-outboxes sentry-2.53 time-machine; do \
 	  $(COMPILE) --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
 
 proto: sync  ## regenerate the code of the wire contracts

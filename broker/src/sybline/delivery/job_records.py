@@ -1,10 +1,10 @@
 """The records of a job history, and the batches in its stream. They are stored, so only append fields."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from compression import zstd
 from itertools import pairwise
 from typing import Final, Literal, TypeAlias, get_args
 
-import zstandard
 from msgspec import Raw, Struct, msgpack
 
 RunOutcome: TypeAlias = Literal["done", "retried", "failed", "unknown"]
@@ -74,9 +74,6 @@ class MergedBatches(Struct, array_like=True, gc=False, tag=1):
     chunks: list[Chunk]
 
 
-# Only the event loop may use these two, because they are not thread-safe.
-_compressor: Final = zstandard.ZstdCompressor(level=1)
-_decompressor: Final = zstandard.ZstdDecompressor()
 _decode_message: Final = msgpack.Decoder(RecordBatch | MergedBatches).decode
 _decode_origins: Final = msgpack.Decoder(tuple[list[int], list[int], list[int]]).decode
 _split_records: Final = msgpack.Decoder(list[Raw]).decode  # This keeps the fields that a later release has appended.
@@ -114,9 +111,9 @@ def _join(parts: Iterable[bytes]) -> bytes:
 
 
 def _compress(records: Sequence[object]) -> bytes:
-    return _compressor.compress(msgpack.encode(records)) if records else b""
+    return zstd.compress(msgpack.encode(records), level=1) if records else b""
 
 
 def decompress(part: bytes) -> bytes:
     """Return a part of a batch for its decoder. Texts stand in it as they are, so a search can skip the decoding."""
-    return _decompressor.decompress(part) if part else msgpack.encode([])
+    return zstd.decompress(part) if part else msgpack.encode([])

@@ -16,11 +16,11 @@ an earlier file, fail the checksum.
 import re
 import struct
 from collections.abc import Callable
+from compression import zstd
 from operator import attrgetter
 from typing import Final
 
 import msgspec
-import zstandard
 from zlib_ng.zlib_ng import crc32, crc32_combine
 
 from sybline import limits
@@ -36,25 +36,24 @@ class PayloadCompressor:
     """Compresses payloads. Each thread needs its own."""
 
     def __init__(self) -> None:
-        self._compressor = zstandard.ZstdCompressor(level=LEVEL)
+        self._compressor = zstd.ZstdCompressor(LEVEL)
 
     def compress(self, payload: bytes) -> bytes | None:
         """Return the payload compressed, or None if that would save too little."""
         if len(payload) < PACKED_BYTES_MIN:
             return None
-        packed = self._compressor.compress(payload)
+        packed = self._compressor.compress(payload, zstd.ZstdCompressor.FLUSH_FRAME)
         return packed if len(packed) <= len(payload) * (1 - GAIN_MIN) else None
 
 
 def decompress(packed: bytes) -> bytes | None:
     """Return the payload that `compress` compressed, or None if it is damaged."""
+    decompressor = zstd.ZstdDecompressor()
     try:
-        size = zstandard.frame_content_size(packed)
-        if not 0 <= size <= limits.ENTRY_BYTES_MAX:
-            return None
-        return zstandard.ZstdDecompressor().decompress(packed, max_output_size=size)
-    except zstandard.ZstdError:
+        payload = decompressor.decompress(packed, limits.ENTRY_BYTES_MAX + 1)
+    except zstd.ZstdError:
         return None
+    return payload if decompressor.eof and len(payload) <= limits.ENTRY_BYTES_MAX else None
 
 
 COMMAND, NO_OP, CONFIGURATION = 0, 1, 2
