@@ -271,7 +271,7 @@ def main() -> int:
     print(f"seed {chosen.seed}, namespace {kube.namespace}", flush=True)
     try:
         _run(life, scenarios, table, chosen)
-    except (Failed, AssertionError):
+    except Failed, AssertionError:
         traceback.print_exc()
     finally:
         ending.clear()

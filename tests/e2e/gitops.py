@@ -27,7 +27,7 @@ def _namespace(kube: Kube) -> Iterator[Kube]:
     create_namespace(kube)
     try:
         yield kube
-    except (Failed, AssertionError):
+    except Failed, AssertionError:
         tell_state(kube)
         raise
     finally:
@@ -50,7 +50,7 @@ def main() -> int:
             operator.kubectl("rollout", "status", f"deployment/{RELEASE}")
             print(f"{manifest} has installed the operator; members run {image}", flush=True)
             lose_namespace(image, partial(_namespace, shop))
-    except (Failed, AssertionError):
+    except Failed, AssertionError:
         traceback.print_exc()
         tell_state(operator)
         return 1

@@ -166,7 +166,7 @@ def main() -> int:
         if is_long:
             replace_helm(operator, here)
             print(f"{MANIFEST.name} brings the operator as well, and takes only that away", flush=True)
-    except (Failed, AssertionError):
+    except Failed, AssertionError:
         traceback.print_exc()
         for kube in (here, operator):
             tell_state(kube)

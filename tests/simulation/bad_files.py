@@ -24,7 +24,7 @@ def as_file_of_another_cluster(disk: SimulatedDisk, path: Path) -> bytes | None:
     data = bytearray(disk.peek(path))
     try:
         header = load_record_file_header(file := disk.open(path), path, OWNER, name)
-    except (CorruptData, OSError):
+    except CorruptData, OSError:
         return None
     seed = header.seed ^ 1
 

@@ -112,7 +112,7 @@ def looks_like_a_power_loss(disk: SimulatedDisk, tail: Path) -> bool:
     try:
         file = disk.open(tail)
         header = load_header(file, tail, OWNER)
-    except (CorruptData, FileNotFoundError):
+    except CorruptData, FileNotFoundError:
         return False
     end = scan_records(file, seed=header.seed, start=HEADER_BYTES, end=file.size(), visit=lambda *_: None)
     if find_later_fsync_proof(file, seed=header.seed, position=end, end=file.size()):
@@ -133,7 +133,7 @@ def is_repaired(host: Host) -> bool:
             *((each.path, each.length) for each in journal.cold.tier),
         ):
             check_file(host.disk, path, length, journal.directory.owner, journal.checkpoints.newest)
-    except (CorruptData, OSError):
+    except CorruptData, OSError:
         return False
     return True
 
@@ -171,7 +171,7 @@ class Damage:
                 verify_vote(disk, path, Identity(CLUSTER, host.member))
             for path in others:
                 load_fields(disk, path)
-        except (CorruptData, FileNotFoundError):
+        except CorruptData, FileNotFoundError:
             return
         if all(map(disk.is_synced, votes + others)):
             path = self._rng.choice(votes + others)

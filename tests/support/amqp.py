@@ -142,7 +142,7 @@ class AmqpClient:
             while self.ended is None and not condition():
                 try:
                     await self._read_method()
-                except (asyncio.IncompleteReadError, ConnectionError, ssl.SSLError):
+                except asyncio.IncompleteReadError, ConnectionError, ssl.SSLError:
                     self.ended = Method(END)
 
     async def _read_method(self) -> None:

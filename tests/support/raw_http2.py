@@ -109,7 +109,7 @@ class RawClient:
         try:
             parsed, size = frames.Frame.parse_frame_header(memoryview(await self.reader.readexactly(9)))
             parsed.parse_body(memoryview(await self.reader.readexactly(size)))
-        except (asyncio.IncompleteReadError, ConnectionError, ssl.SSLError):
+        except asyncio.IncompleteReadError, ConnectionError, ssl.SSLError:
             self.is_closed = True
             return
         stream, is_ack = parsed.stream_id, "ACK" in parsed.flags

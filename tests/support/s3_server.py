@@ -71,7 +71,7 @@ def create_bucket(endpoint: str, is_running: Any = lambda: True) -> Any:
                 client.create_bucket(Bucket=BUCKET)
             client.put_object(Bucket=BUCKET, Key="probe", Body=b"x" * 4096)
             return client
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             if not is_running() or time.monotonic() > ends_s:
                 raise
             time.sleep(0.2)

@@ -79,7 +79,7 @@ class JetStream:
                 async with self._context(self._url(name)) as context:
                     await context.publish("probe", b"")
             await self.delete_queue("probe")
-        except (NatsError, OSError):
+        except NatsError, OSError:
             return False
         return True
 

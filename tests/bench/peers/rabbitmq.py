@@ -41,7 +41,7 @@ class RabbitMQ(AmqpClients):
                     pass
             await self.create_queue("probe")
             await self.delete_queue("probe")
-        except (AMQPError, OSError):
+        except AMQPError, OSError:
             return False
         return True
 

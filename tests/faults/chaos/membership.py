@@ -179,7 +179,7 @@ async def run_chaos(directory: Path, rounds: int, seed: int) -> tuple[Report, Me
             try:
                 for _ in range(rounds):
                     print((await chaos.run_round()).line(rounds), flush=True)
-            except (AssertionError, TimeoutError):
+            except AssertionError, TimeoutError:
                 print(cluster.log_tails(), flush=True)
                 raise
             await load.stop_publishing()

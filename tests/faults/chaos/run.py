@@ -98,7 +98,7 @@ async def run_chaos(directory: Path, plan: Plan, seed: int, *, power: bool = Fal
                 await run_rounds(chaos, plan.faults(rng))
                 if isinstance(workers, Fleet):
                     await workers.wait_all_served()
-            except (WaitTimedOut, AssertionError):
+            except WaitTimedOut, AssertionError:
                 print(cluster.log_tails(), flush=True)
                 raise
             await wait_for(lambda: _has_done_enough(load, len(chaos.rounds)), what="enough work of clients", poll_s=0.5)

@@ -377,7 +377,7 @@ class AmqpConnection:
                     await asyncio.wait(tasks)
                     await self.publisher.wait_until_stored()
                 await self._wait_for_ack_commits()
-        except (TimeoutError, DeadlinePassed):
+        except TimeoutError, DeadlinePassed:
             return False
         return True
 

@@ -167,7 +167,7 @@ class Fetcher:
             if len(response) > limits.MESSAGE_BYTES_MAX:
                 response, left_out = await self._shrink_response_to_limit(call, queue, deliveries, response)
                 fetch.requeue(left_out if requeues else ())
-        except (asyncio.CancelledError, SyblineError):
+        except asyncio.CancelledError, SyblineError:
             if requeues:
                 fetch.abandon()
             raise

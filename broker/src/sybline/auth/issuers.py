@@ -146,7 +146,7 @@ def _decode_unverified(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
     try:
         parts = jwt.api_jws.decode_complete(token, options=_UNVERIFIED)
         return parts["header"], msgspec.json.decode(parts["payload"], type=dict[str, Any])
-    except (jwt.PyJWTError, msgspec.DecodeError, ValueError, RecursionError):
+    except jwt.PyJWTError, msgspec.DecodeError, ValueError, RecursionError:
         raise LoginRejectedError("the token is not a well-formed JWT") from None
 
 

@@ -54,7 +54,7 @@ def compile_expression(expression: str) -> re.Pattern[bytes] | None:
     with warnings.catch_warnings(action="error"):
         try:
             return re.compile(expression.encode())
-        except (re.error, Warning, OverflowError, RecursionError):
+        except re.error, Warning, OverflowError, RecursionError:
             return None
 
 

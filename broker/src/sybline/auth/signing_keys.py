@@ -46,7 +46,7 @@ def _parse_key(jwk: dict[str, Any]) -> Iterator[SigningKey]:
         return
     try:
         key = jwt.PyJWK(jwk).key
-    except (jwt.PyJWTError, ValueError, TypeError, KeyError):
+    except jwt.PyJWTError, ValueError, TypeError, KeyError:
         return
     fitting: tuple[str, ...] = ()
     if isinstance(key, rsa.RSAPublicKey) and key.key_size >= _RSA_BITS_MIN:

@@ -52,7 +52,7 @@ class Patch:
         try:
             owner = symbol_by_name(self.owner)
             original: Any = None if self.is_added else getattr(owner, self.attribute)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             return False
         return not self.parameters or used_names.has_parameters(original, self.parameters)
 

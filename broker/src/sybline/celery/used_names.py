@@ -122,7 +122,7 @@ def _fits(owner: str, use: str) -> bool:
         if not is_function:
             return hasattr(found, name) or name in _list_mentioned(found)
         function = getattr(found, name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     if not (getattr(function, "__module__", None) or "").startswith((*TESTED, "amqp")):
         return True  # The application has replaced it, and may name the parameters as it likes.

@@ -85,7 +85,7 @@ class BaseBroker(ExchangeMethods, JobMethods, compat.BrokerAliases):
         """
         try:
             await self._connection.session(self._timeout_s(timeout))
-        except (BrokerError, asyncio.CancelledError):
+        except BrokerError, asyncio.CancelledError:
             await self.close()
             raise
         return self

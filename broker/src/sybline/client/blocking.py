@@ -234,7 +234,7 @@ class BlockingBroker(compat.BrokerAliases):
         """Log in and return this broker, as `with` does. If the login fails, the broker is closed."""
         try:
             self._loop.run(self._async_broker.open, timeout=timeout)
-        except (BrokerError, KeyboardInterrupt):
+        except BrokerError, KeyboardInterrupt:
             self._is_closed = True
             self._loop.stop()
             _runtimes.discard(self._runtime)

@@ -82,7 +82,7 @@ class Login:
         try:
             claims = json.loads(base64.urlsafe_b64decode(self._read_jwt.split(".")[1] + "=="))
             return bool(claims["exp"] <= SystemClock().wall_ms() / 1000 + skew_s)
-        except (ValueError, LookupError, TypeError):  # Then it was rejected for its form.
+        except ValueError, LookupError, TypeError:  # Then it was rejected for its form.
             return False
 
     def _log_and_build_expiry_error(self) -> TokenExpiredError:

@@ -69,7 +69,7 @@ def _list_targets(request: Any) -> Iterator[_Target]:
     elif method == "Unbind":
         try:
             yield _Target(ClaimKind.BINDING, str(BindingKey.from_binding(request)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return  # The member rejects these arguments, and says why.
 
 

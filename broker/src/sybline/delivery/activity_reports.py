@@ -77,7 +77,7 @@ class ReportedActivity:
                 self.record_backup_if_newer(body)
                 return msgpack.encode(self.backup)
             self._store(_reports.decode(body))
-        except (DecodeError, UnicodeDecodeError):
+        except DecodeError, UnicodeDecodeError:
             pass  # An exception in this hook would stop the leader.
         return b""
 

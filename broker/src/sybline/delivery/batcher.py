@@ -99,7 +99,7 @@ class Batcher:
     ) -> None:
         try:
             reply = add(command, deadline_s=deadline_s)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             # An adapter let through what cannot be encoded. That is a bug, but it must not stop the member (C-9).
             log.exception("command_not_encoded", command=type(command).__name__)
             reply = asyncio.get_running_loop().create_future()

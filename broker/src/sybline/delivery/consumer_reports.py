@@ -135,7 +135,7 @@ class ReportedConsumers:
                 return self._count_on_other_members(*_counts.decode(body)).to_bytes(4)
             elif kind == _COUNT_ALL:
                 return self._encode_consumer_counts_page(*_counts.decode(body))
-        except (DecodeError, UnicodeDecodeError):
+        except DecodeError, UnicodeDecodeError:
             pass  # An exception in this hook would stop the leader.
         return b""
 

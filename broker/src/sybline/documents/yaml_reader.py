@@ -112,7 +112,7 @@ def _parse_events(text: str) -> Iterator[Any]:
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
         raise DocumentSyntaxError("not valid YAML; there is a control character", line) from None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise DocumentSyntaxError("not valid YAML; an escape or a number is out of range", line) from None
 
 

@@ -54,7 +54,7 @@ def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
         for each in stores:
             try:
                 each.backend.get_result(message)  # The worker may have died between its result and its ack.
-            except (ResultMissing, ResultFailure):
+            except ResultMissing, ResultFailure:
                 each.after_nack(broker, message)
     except Exception:  # An error of the backend must not stop the consumer. The orphan is offered again.
         log.exception("The failure of a message whose worker has died could not be stored")

@@ -47,7 +47,7 @@ def _read_body(body: bytes | memoryview) -> list[str] | None:
         found = _decoder.decode(body)
         args, kwargs = (found.args, found.kwargs) if isinstance(found, _Arguments) else found[:2]
         return [*map(repr, args), *(f"{key}={value!r}" for key, value in kwargs.items())]
-    except (msgspec.DecodeError, ValueError, RecursionError):  # A body may be anything.
+    except msgspec.DecodeError, ValueError, RecursionError:  # A body may be anything.
         return None
 
 

@@ -49,7 +49,7 @@ class JobContent(ABC):
             is_object = self.body[:1] == b"{" and len(self.body) <= _PARSED_BYTES_MAX
             try:
                 self._json = _decode_json(self.body) if is_object else _NOT_JSON
-            except (msgspec.DecodeError, ValueError, RecursionError):  # A body may be anything.
+            except msgspec.DecodeError, ValueError, RecursionError:  # A body may be anything.
                 self._json = _NOT_JSON
         return self._json
 

@@ -227,7 +227,7 @@ def _matches_field_type(field: Any, value: Any) -> bool:
         return False
     try:
         ParseDict({field.name: [value] if field.is_repeated else value}, GetMessageClass(field.containing_type)())
-    except (ParseError, OverflowError):
+    except ParseError, OverflowError:
         return False
     return True
 

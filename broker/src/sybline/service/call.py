@@ -124,7 +124,7 @@ class Call:
             return None
         try:
             pair = base64.b64decode(authorization[len(_BASIC) :].strip(), validate=True).decode()
-        except (binascii.Error, UnicodeDecodeError):
+        except binascii.Error, UnicodeDecodeError:
             return None
         username, colon, password = pair.partition(":")
         return (username, password) if colon else None

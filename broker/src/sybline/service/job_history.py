@@ -103,7 +103,7 @@ class HistorySearch:
     def _continue_at(self, cursor: str) -> None:
         try:
             stream, end, at_ms, offset, number = _CURSOR.unpack_from(raw := bytes.fromhex(cursor))
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             raise invalid("cursor", "{} is not a cursor that this search has returned", cursor) from None
         self._mark = raw[_CURSOR.size :]
         self._scanner.marks.check_cursor(self._mark)

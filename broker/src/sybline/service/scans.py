@@ -120,7 +120,7 @@ class Scan:
     def _decode_cursor(self, cursor: str) -> tuple[int, ScanBounds, bytes]:
         try:
             place, *values = _CURSOR.unpack_from(raw := bytes.fromhex(cursor))
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             raise invalid("cursor", "{} is not a cursor that a scan has returned", cursor) from None
         self._scanner.marks.check_cursor(mark := raw[_CURSOR.size :])
         if (bounds := ScanBounds(*values)).number != self._bounds.number:

@@ -87,7 +87,7 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
     """Validate a command, then apply it. Also called for each command of a batch."""
     try:
         decided = _HANDLERS[type(command)](state, meta, command)
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         raise  # This error is local to the member, so it must not become a replicated reply.
     except Exception as error:  # noqa: BLE001 - the decide edge: a poison command must not stop the cluster
         state.internal_errors += 1

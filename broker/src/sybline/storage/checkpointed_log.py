@@ -237,7 +237,7 @@ class CheckpointedLog(SegmentedLog):
             if file is None or index > self.durable:
                 return None
             path, start, end = entry_byte_range(file, index)
-        except (CorruptData, OSError):
+        except CorruptData, OSError:
             return None  # the sidecar is unreadable; `read_stored_entry` reports that
         return StoredRecord(path, file.seed, start, end)
 

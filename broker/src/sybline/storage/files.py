@@ -295,7 +295,7 @@ def name_exists(files: Files, path: Path) -> bool:
     """Implement `Files.exists`. `Path.exists` raises some errors of a bad inode, and takes others for absence."""
     try:
         files.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError as error:
         if not is_damage(error):

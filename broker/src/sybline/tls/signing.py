@@ -93,7 +93,7 @@ def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     """Return whether this CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True
 

@@ -110,7 +110,7 @@ class Acceptor:
                 return
             try:
                 connection, _ = self._listener.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 self._failed(error)

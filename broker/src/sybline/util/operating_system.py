@@ -51,7 +51,7 @@ def read_cached(descriptor: int, offset: int, size: int) -> bytes | None:
     buffer = bytearray(size)
     try:
         return bytes(buffer) if os.preadv(descriptor, (buffer,), offset, os.RWF_NOWAIT) == size else None
-    except (OSError, NotImplementedError):  # An ordinary read follows, which meets any error of the disk again.
+    except OSError, NotImplementedError:  # An ordinary read follows, which meets any error of the disk again.
         return None
 
 

@@ -91,5 +91,5 @@ def _parse_record(text: str) -> RecoveryRecord | None:
         fields = json.loads(text)
         fence = tuple(FenceTarget(**victim) for victim in fields.pop("fence"))
         return RecoveryRecord(fence=fence, **fields)
-    except (ValueError, TypeError, AttributeError, KeyError):
+    except ValueError, TypeError, AttributeError, KeyError:
         return None

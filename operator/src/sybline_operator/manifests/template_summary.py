@@ -36,7 +36,7 @@ def read_template_summary(annotation: str) -> TemplateSummary | None:
     known = {field.name for field in fields(TemplateSummary)}
     try:
         return TemplateSummary(**{key: value for key, value in json.loads(annotation).items() if key in known})
-    except (AttributeError, TypeError, ValueError):  # a user edited it
+    except AttributeError, TypeError, ValueError:  # a user edited it
         return None
 
 

@@ -50,5 +50,5 @@ def _recorded_keys(about: Json) -> dict[str, list[str]]:
     try:
         recorded = json.loads((about.get("annotations") or {}).get(KEYS_ANNOTATION, "{}"))
         return {section: [str(key) for key in recorded.get(section, ())] for section in _SECTIONS}
-    except (AttributeError, TypeError, ValueError):  # A user edited it; the next merge writes it again.
+    except AttributeError, TypeError, ValueError:  # A user edited it; the next merge writes it again.
         return {section: [] for section in _SECTIONS}

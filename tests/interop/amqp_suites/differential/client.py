@@ -163,7 +163,7 @@ class Connection:
                 return False
             try:
                 self._read_method()
-            except (EOFError, ConnectionResetError):
+            except EOFError, ConnectionResetError:
                 self._end(Received("end of stream"))
         return True
 

@@ -54,7 +54,7 @@ def eventually(check: Callable[[], None], within_s: float = SETTLE_S) -> None:
     while True:
         try:
             return check()
-        except (AssertionError, ConnectionError):
+        except AssertionError, ConnectionError:
             if time.monotonic() > ends_s:
                 raise
         time.sleep(0.5)

@@ -295,7 +295,7 @@ def run(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
 def _try(test: Callable[[], None]) -> str:
     try:
         test()
-    except (AssertionError, AMQPError):
+    except AssertionError, AMQPError:
         traceback.print_exc()
         return FAILED
     return PASSED

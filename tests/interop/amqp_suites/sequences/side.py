@@ -137,7 +137,7 @@ class Side:
         connection = Connection(self._probe, **step.options)
         try:
             self._received["login"].append(connection.open())
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             self._received["login"].append(Received("end of stream"))
         finally:
             connection.drop()

@@ -129,7 +129,7 @@ def test_a_check_fails_without_each_call():
         try:
             for is_written_first in (False, True):
                 STEPS[name](CheckedScript(is_written_first, only))
-        except (AssertionError, LookupError, ValueError, UnreadableCheckpoint):  # The state is wrong, or impossible.
+        except AssertionError, LookupError, ValueError, UnreadableCheckpoint:  # The state is wrong, or impossible.
             return True
         return False
 

@@ -71,7 +71,7 @@ class BackupsService(grpc.GenericRpcHandler):
                 self._check_running()
                 if self._api_context.clock.monotonic_s() > ends_s:
                     raise _snapshot_lost_error("this member wrote no checkpoint in time; its disk may be full")
-        except (CallError, asyncio.CancelledError):
+        except CallError, asyncio.CancelledError:
             if not opening.cancel() and opening.exception() is None:
                 opening.result().close()
             raise

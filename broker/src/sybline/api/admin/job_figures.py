@@ -71,7 +71,7 @@ class JobFigureMethods:
             try:
                 with self._services.scanner.admit():
                     warnings = await finder.examine(queue, p95_ms)
-            except (Overloaded, CallError):  # The latter if the queue has just been deleted.
+            except Overloaded, CallError:  # The latter if the queue has just been deleted.
                 left.append(queue)
                 continue
             for name, state, count, text in warnings:

@@ -152,7 +152,7 @@ class ConsumeStream:
             consumer.may_resume = consumer.is_draining
             if consumer.unacked:
                 await self._check_connection()
-        except (asyncio.CancelledError, grpc.aio.InternalError):
+        except asyncio.CancelledError, grpc.aio.InternalError:
             # The connection broke, unless this member is shutting down and cancelled the stream itself.
             # A GOAWAY may also break it just before the client resumes.
             is_interrupted = self._long_calls.has_ended or (self._expects_goaway and self._is_resumable)

@@ -237,7 +237,7 @@ class WatchedConnection(Extension):
     def _check(self, check: Callable[..., None], *values: object) -> None:
         try:
             check(*values)
-        except (ConnectionError, SendTimeoutError):
+        except ConnectionError, SendTimeoutError:
             self.collect()
             raise
 

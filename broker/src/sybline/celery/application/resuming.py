@@ -131,7 +131,7 @@ class ResumingConsumer(StoppingConsumer):
         try:
             with Send():
                 channel.queue_declare(extensions.RESUME_QUEUE, passive=True)
-        except (AMQPError, OSError):
+        except AMQPError, OSError:
             connection.collect()
         else:
             connection.on_lost = partial(self.resumer.finish, channel.leased)
@@ -188,7 +188,7 @@ class _ResumableChannel(Extension):
             if error:
                 declare(extensions.ERROR_QUEUE, arguments=extensions.error_arguments(tag, error, *flags_of(error)))
             _settle(self._inherited, tag, verdict)
-        except (AMQPError, OSError):  # The verdict is sent again on another connection.
+        except AMQPError, OSError:  # The verdict is sent again on another connection.
             if connection is not None:
                 connection.lose()
 

@@ -111,7 +111,7 @@ class SharedBroker:
                 _timeouts.pop(self._key, None)
             try:
                 yield self.client
-            except (UnavailableError, SendTimeoutError):
+            except UnavailableError, SendTimeoutError:
                 _timeouts[self._key] = monotonic()
                 raise
 

@@ -138,7 +138,7 @@ def _reject_undecodable(log_and_ack: Callable[[Any, Exception], None], message: 
 def _handle_task(handle: Callable[[Any], object], message: Any) -> None:
     try:
         payload = message.payload
-    except (ContentDisallowed, DecodeError):
+    except ContentDisallowed, DecodeError:
         pass  # Celery's handler reports these
     else:
         _check_task(message.headers, payload)

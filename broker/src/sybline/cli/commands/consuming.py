@@ -126,7 +126,7 @@ async def print_body(reader: OutputWriter, body: bytes) -> None:
         body = escape_controls(body.decode(errors="backslashreplace"), is_multiline=True).encode()
     try:
         await reader.deliver(body + b"\n")
-    except (BrokenPipeError, ConnectionResetError):
+    except BrokenPipeError, ConnectionResetError:
         raise BrokenPipeError from None
     except OSError as error:
         raise CommandFailed(f"standard output: {error.strerror}") from error

@@ -317,7 +317,7 @@ class Administration:
         try:
             async with asyncio.timeout(max(0.0, ends_s - self._now_s())):
                 return await response
-        except (TimeoutError, CallLost):
+        except TimeoutError, CallLost:
             return None
 
     def _serve_locally(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":

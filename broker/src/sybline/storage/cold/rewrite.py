@@ -134,7 +134,7 @@ def write_cold_file(
             _write_entries(file, seed, entries, PayloadCompressor() if compress else None)
             file.sync()
             written = scan_compacted_file(file, temporary, name, seed)
-    except (CorruptData, OSError):
+    except CorruptData, OSError:
         if files.exists(temporary):
             files.remove(temporary)
         raise

@@ -350,7 +350,7 @@ async def is_served(port: int, context: ssl.SSLContext, protocols: tuple[str, ..
             raw.send(h2.PREFACE, h2.settings(), h2.call(1, IS_LEADER))
             await raw.until(lambda: raw.is_closed or "grpc-status" in raw.fields[1])
             return raw.fields[1].get("grpc-status") == OK
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

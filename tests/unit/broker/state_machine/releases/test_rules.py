@@ -83,7 +83,7 @@ def fails_a_replay(rule):
     for scenario in (each for each in scenarios_of(rule) if each.path.exists()):
         try:
             replay_scenario(scenario)
-        except (AssertionError, LookupError):  # A reply or a state differs, or the member would stop.
+        except AssertionError, LookupError:  # A reply or a state differs, or the member would stop.
             return True
     return False
 

@@ -91,7 +91,7 @@ class Stream(RequestReader):
     async def _serve(self, route: MethodRoute) -> None:
         try:
             response = await route.handle(None, self)
-        except (grpc.aio.AbortError, grpc.aio.InternalError):  # The call has ended.
+        except grpc.aio.AbortError, grpc.aio.InternalError:  # The call has ended.
             response = None
         except asyncio.CancelledError:
             self._end_with_status(encode_status(grpc.StatusCode.CANCELLED, "the call was cancelled"))

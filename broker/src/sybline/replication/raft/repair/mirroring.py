@@ -62,7 +62,7 @@ def _run_on_pinned_checkpoint(journal: Journal, work: Callable[[CheckpointInfo],
     # A `finally` clause would also run, and delete files, when a stopped member's generator is collected.
     try:
         result = yield from in_thread(partial(work, journal.checkpoints.newest))
-    except (CorruptData, OSError):
+    except CorruptData, OSError:
         unpin()
         raise
     unpin()
