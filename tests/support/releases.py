@@ -1,13 +1,12 @@
-"""Earlier releases of Sybline, taken from git and run beside this program, with the packages of this environment.
+"""The last release of Sybline, taken from git and run beside this program, with its own Python and its own lock.
 
-The first release pins the same versions of them. To install them again takes most of a minute.
+Code that a test hands to that Python must parse there, or come from the release's tree.
 """
 
 import fcntl
 import json
 import shutil
 import subprocess
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -29,9 +28,12 @@ ELEVENTH = "89f4142b9"  # 0.11.0: version 11 of the state
 BY_STATE_VERSION = dict(
     enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH), start=1)
 )
-LATEST_VERSION, LATEST = max(BY_STATE_VERSION.items())
+LATEST = "89f4142b9"  # 0.11.0
+LATEST_VERSION = 11  # of its state
+PYTHON = "3.12"  # of its images
+UV = ROOT / ".venv-tools" / "bin" / "uv"
 INSTALLED = ROOT / "build" / "releases"
-INSTALL_S = 120.0
+INSTALL_S = 600.0
 STATE_S = 120.0
 # A release refuses settings that it does not know. Those are the ones that `Cluster` gives every member.
 RUN = """\
@@ -66,10 +68,8 @@ def since(version: int) -> list[str]:
     return [commit for at, commit in BY_STATE_VERSION.items() if at >= version]
 
 
-def installed(commit: str) -> Release:
-    """Return a release. The first call takes it from git, and other processes wait for that."""
-    if commit == FIRST and sys.version_info >= (3, 14):
-        missing("the first release does not start with Python 3.14")
+def installed(commit: str = LATEST) -> Release:
+    """Return a release. The first call installs it, and other processes wait for that."""
     place = INSTALLED / commit
     INSTALLED.mkdir(parents=True, exist_ok=True)
     with (INSTALLED / f"{commit}.lock").open("w") as lock:
@@ -82,13 +82,29 @@ def installed(commit: str) -> Release:
 
 
 def _install(commit: str, place: Path) -> None:
-    source, programs = place / "source", place / "bin"
+    found = _uv("python", "find", "--system", "--no-project", PYTHON, check=False)
+    if found.returncode != 0:
+        missing(f"the last release runs on Python {PYTHON}: put it in PATH, or run `{UV} python install {PYTHON}`")
+    source, programs, python = place / "source", place / "bin", place / "venv" / "bin" / "python"
     source.mkdir(parents=True)
     programs.mkdir()
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=INSTALL_S)
     subprocess.run(["tar", "x"], cwd=source, input=archive.stdout, check=True, timeout=INSTALL_S)
+    _uv("venv", "--no-project", "--python", found.stdout.strip(), place / "venv")
+    install = ("pip", "install", "--python", python, "--no-build-isolation")
+    for lock in ("build.txt", "dev.txt"):
+        _uv(*install, "--require-hashes", "-r", source / "requirements" / lock)
+    _uv(*install, "--no-deps", "--editable", source)
     for name, arguments in (("python", ""), ("sybline", "-m sybline ")):
-        write_program(programs / name, source, Path(sys.executable), arguments)
+        write_program(programs / name, source, python, arguments)
+
+
+def _uv(*arguments: str | Path, check: bool = True) -> subprocess.CompletedProcess[str]:
+    # Without --no-config, uv would apply the Python and the overrides of this tree to the release.
+    command = [UV, "--no-config", *arguments]
+    done = subprocess.run(command, cwd=INSTALLED, capture_output=True, text=True, timeout=INSTALL_S, check=False)
+    assert done.returncode == 0 or not check, done.stderr
+    return done
 
 
 def write_program(program: Path, source: Path, python: Path, arguments: str) -> None:
