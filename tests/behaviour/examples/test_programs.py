@@ -28,7 +28,7 @@ from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster, Member
 from tests.support.engines import engine_settings, require_nghttp2
 from tests.support.ports import free_port
-from tests.support.releases import TENTH
+from tests.support.releases import LATEST
 from tests.support.repository import ROOT
 from tests.support.waiting import wait_for, wait_until
 
@@ -257,20 +257,20 @@ const broker = new Broker(process.env.ADDRESS, 'sybline', process.env.SYB_PASSWO
 await broker.login();
 await consume(broker, 'jobs', new AbortController().signal, async (body) => {
   console.log(`started ${body}`);
-  if (`${body}` === 'long') await pause(20_000); // Its keepalive is due after 15 s.
+  if (`${body}` === 'long') await pause(20_000); // It outlasts the age of the connection, and the first ping after 15 s.
 });
 """
 
 
 @pytest.mark.parametrize("engine", ["nghttp2", "grpcio"])
-async def test_node_example_of_release_0_10_runs_a_long_job_once_and_then_reconnects(
+async def test_node_example_of_the_last_release_runs_a_long_job_once_and_then_reconnects(
     built: Callable[[str], Example], tmp_path: Path, engine: str
 ) -> None:
     if engine == "nghttp2":
         require_nghttp2()
     example, directory = built("node"), tmp_path / "docs/examples/node"
     files = subprocess.run(
-        ["git", "archive", TENTH, "docs/examples/node", "proto"], cwd=ROOT, check=True, capture_output=True
+        ["git", "archive", LATEST, "docs/examples/node", "proto"], cwd=ROOT, check=True, capture_output=True
     )
     subprocess.run(["tar", "-x"], cwd=tmp_path, input=files.stdout, check=True)
     (directory / "node_modules").symlink_to(example.directory / "node_modules")
