@@ -1,101 +1,48 @@
-"""Logs that a release writes with its own program, with a digest of each reply and of some states.
+"""Logs that a release has written with its own program, with a digest of each reply and of some states.
 
-`python -m tests.support.released_logs` writes the pinned log of 0.4.0 again; it never has to change.
+`make rule-logs` records the random logs of the last release. Those of earlier ones never have to change.
 """
 
 import hashlib
 import inspect
 import lzma
 import subprocess
+from pathlib import Path
 
 import msgspec
 
 from sybline.replication.calls import codec
+from sybline.state_machine import versions
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from tests.support.cluster import ROOT
-from tests.support.releases import FOURTH, installed
+from tests.support.releases import installed
 
 PINNED = ROOT / "tests/data/fourth_release/log.xz"
-RANDOM = """
+RECORDED = ROOT / "tests/data/random_logs"
+SEEDS = range(1, 5)
+_RANDOM = """
 from tests.support.command_log import build_log
-log = build_log({seed}, {length})
+log = build_log({seed}, 1_500)
 """
-# Queues of both interfaces follow each policy key, and users act with translated permissions.
-_POLICIES_AND_PERMISSIONS = r"""
-import json
-from sybline import limits
-from sybline.amqp_codec.arguments import queue_options
-from sybline.amqp_codec.declarations import write_declaration
-from sybline.auth.rabbitmq_permissions import Expressions, build_shared_role
-from sybline.queue_options import DEFAULTS, QueueOptions
-from sybline.state_machine.commands import *
-from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.replies import Rejected
-from tests.support.command_log import CommandLog
-from tests.support.replicas import PASSWORD, batch
-
-writer = CommandLog(4)
-writer.write(800)
-log, machine = writer.log, writer._machine
-
-def attempt(command):
-    log.append((Meta(len(log) + 1, log[-1][0].term, log[-1][0].now_ms + 1), command))
-    return machine.apply(*log[-1])
-
-def do(command):
-    reply = attempt(command)
-    assert not isinstance(reply, Rejected), (command, reply)
-    return reply
-
-def log_in(user):
-    return Caller(user, do(writer._login(user)).consumer)
-
-root = log_in("root")
-do(PutVhost(root, "pinned", VhostSettings()))
-root = root.in_vhost(machine.vhost_number("pinned"))
-keys = [
-    {"max-length": 2}, {"max-length": 1_000_000, "overflow": "drop-head"}, {"max-length-bytes": 0},
-    {"overflow": "reject-publish"}, {"overflow": "drop-head", "max-length": 5}, {"message-ttl": 0},
-    {"expires": 900_000}, {"delivery-limit": 3}, {"delivery-limit": -1}, {"dead-letter-exchange": ""},
-    {"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": ""},
-    {"dead-letter-exchange": "", "dead-letter-routing-key": "shop.1.classic", "dead-letter-strategy": "at-least-once"},
-]
-for number, definition in enumerate([{}, *keys]):
-    arguments = {f"x-{key}": value for key, value in definition.items()}
-    for kind in ("classic", "quorum", ""):
-        name, size = f"shop.{number}.{kind}", limits.QUEUE_NUMBER_MAX if kind else None
-        options = queue_options(arguments).with_defaults(QueueOptions(max_messages=size)).with_defaults(DEFAULTS)
-        declared = {"durable": True, "auto_delete": False, "x-queue-type": kind} | arguments
-        do(DeclareQueue(root, name, name, dead_letter=False, policy=QueuePolicy(**options.policy()),
-                        declaration=write_declaration(declared) if kind else b"", **options.to_stored()))
-        do(Bind(root, name, "all"))
-for number, definition in enumerate([*keys, {"dead-letter-routing-key": "k"}, {"queue-mode": "lazy"}, keys[1]]):
-    pattern = (r"^shop\.", r"^(?!amq\.).*", r"(?i)SHOP\.\d+\.(classic|quorum)?$")[number % 3]
-    do(PutPolicy(root, Policy("all", pattern, json.dumps(definition))))
-    do(PutPolicy(root, Policy("cap", r"\.[17]\.", json.dumps(keys[number % 9]), is_operator=True)))
-    attempt(batch(root, ("all", b"one"), ("all", b"two")))
-    while len(log) % 10:
-        do(Tick())
-for number, each in enumerate([(".*", ".*", ".*"), (r"^shop\.",) * 3, (".*", "^$", ".*"), ("^$", ".*", "^$")]):
-    user, role = f"app{number}", build_shared_role(Expressions(*each))
-    do(CreateUser(root, user, PASSWORD))
-    do(CreateRole(root, role.name, "{}", role.permissions, True, True))
-    do(ReplaceRole(root, role.name, "{}", role.permissions, True, each))
-    do(AssignRole(root, user, role.name))
-    do(SetUserTags(root, user, ((), ("policymaker",), ("monitoring",), ("management",))[number]))
-    caller = log_in(user).in_vhost(root.vhost)
-    attempt(PutPolicy(caller, Policy(user, "^other", '{"max-length": 7}')))
-    for name in ("shop.0.classic", f"shop.{user}", f"other.{user}"):
-        attempt(DeclareQueue(caller, name, name, 10, 1, False))
-        attempt(DeclareExchange(caller, name, "topic"))
-        attempt(AddBinding(caller, "amq.topic", "#", name))
-        attempt(batch(caller, (name, b"body")))
-        attempt(LeaseMessages(caller, name, 1, 1000, 1000))
-while len(log) % 10:
-    do(Tick())
+_APPLY = """
+machine = StateMachine()
+for meta, command in log:
+    machine.apply(meta, command)
+"""
+_WRITE_CHECKPOINT = """
+from tests.support.checkpoints import Checkpoint
+saved = {name.lstrip("_"): value for name, value in vars(Checkpoint(machine)).items()}
+sys.stdout.buffer.write(msgspec.msgpack.encode((saved["root"], saved["pages"])))
+"""
+_HASH_PASSES = """
+from sybline.state_machine.checkpoints.slices import Cursor
+found, cursor = [], Cursor(0)
+while cursor.turn < 5:
+    parts, cursor, *_ = machine.read_digest_slice(cursor)
+    found.append(parts)
+sys.stdout.buffer.write(hashlib.sha256(msgspec.msgpack.encode(found)).digest())
 """
 _IMPORTS = """
 import hashlib, sys, msgspec
@@ -145,6 +92,15 @@ def run_in_release(commit: str, program: str, given: object = None) -> bytes:
     return done.stdout
 
 
+def state_version_of(commit: str) -> int:
+    """Return the newest state version that a release knows. The first release has no module of versions."""
+    program = """
+import sybline.state_machine as package
+sys.stdout.write(str(package.versions.KNOWN if hasattr(package, "versions") else 1))
+"""
+    return int(run_in_release(commit, program))
+
+
 def write_log(commit: str, program: str, given: object = None, *, states: range = EVERY_TENTH) -> bytes:
     """Return the `log` that a program builds with the code of a release. `states` are the indexes with a state."""
     hashing = f"DEFAULTS, STATES = {DEFAULTS!r}, {states!r}\n{inspect.getsource(_digest)}"
@@ -170,9 +126,41 @@ def replay(log: bytes, *, states: range = EVERY_TENTH, before_state=lambda machi
 
 
 def replay_pinned() -> StateMachine:
-    """Return the state after the pinned log of 0.4.0. Its virtual host `pinned` has the policies and permissions."""
+    """Return the state after the pinned log of 0.4.0.
+
+    In its virtual host `pinned`, queues follow each policy key, and users act with translated permissions.
+    """
     return replay(lzma.decompress(PINNED.read_bytes()))
 
 
-if __name__ == "__main__":
-    PINNED.write_bytes(lzma.compress(write_log(FOURTH, _POLICIES_AND_PERMISSIONS)))
+class Recording(msgspec.Struct, frozen=True):
+    """A random log of a release, and what that release made of the state at its end."""
+
+    log: bytes
+    checkpoint: bytes  # The root and the pages, as msgpack. Only the first seed has one, from state version 3 on.
+    passes_sha256: bytes  # It covers the slices of five state digests, in the releases that have those.
+
+
+def recordings_path(version: int) -> Path:
+    return RECORDED / f"version_{version}.xz"
+
+
+def record(commit: str, version: int) -> None:
+    """Let the release with this state version write its random logs."""
+    recordings = {}
+    for seed in SEEDS:
+        program = _RANDOM.format(seed=seed)
+        has_checkpoint, has_passes = version >= 3 and seed == SEEDS[0], version >= versions.INTEGRITY_CHECKS
+        recordings[seed] = Recording(
+            write_log(commit, program),
+            run_in_release(commit, program + _APPLY + _WRITE_CHECKPOINT) if has_checkpoint else b"",
+            run_in_release(commit, program + _APPLY + _HASH_PASSES) if has_passes else b"",
+        )
+    recordings_path(version).write_bytes(lzma.compress(msgspec.msgpack.encode(recordings)))
+
+
+def recorded(version: int, seed: int = SEEDS[0]) -> Recording:
+    """Return what the release with this state version has written."""
+    path = recordings_path(version)
+    assert path.exists(), f"record the logs of state version {version}: make rule-logs"
+    return msgspec.msgpack.decode(lzma.decompress(path.read_bytes()), type=dict[int, Recording])[seed]

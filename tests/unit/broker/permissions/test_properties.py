@@ -1,16 +1,15 @@
 """Property tests of permission decisions. `make test SUITE=permissions` runs more seeds."""
 
 import json
+import lzma
 import os
-import subprocess
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from sybline.state_machine import versions
-from tests.support import releases
-from tests.unit.broker.permissions import trials as script
+from tests.support.repository import ROOT
 from tests.unit.broker.permissions.trials import ATTEMPTS, Attempt, Identity, Outcome, draw, record, serving_trials
 
 pytestmark = pytest.mark.slow
@@ -51,19 +50,17 @@ def is_corrected(identity: Identity, attempt: Attempt, *, is_allowed: bool) -> b
 
 
 async def test_authorization_decisions_match_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
-    release, arguments = releases.installed(releases.FIFTH), map(str, (tmp_path, SEEDS.start, SEEDS.stop))
-    source, timeout_s = Path(script.__file__).read_bytes(), 120 + 5 * len(SEEDS)
-    subprocess.run([release.python, "-", *arguments], input=source, cwd=release.source, check=True, timeout=timeout_s)
-    released = json.loads((tmp_path / "outcomes.json").read_text())
-    before, after = [await record(tmp_path / str(each), each, SEEDS) for each in (5, versions.KNOWN)]
+    released = json.loads(lzma.decompress((ROOT / "tests/data/fifth_release/verdicts.xz").read_bytes()))
+    seeds = range(len(released))
+    before, after = [await record(tmp_path / str(each), each, seeds) for each in (5, versions.KNOWN)]
     faults, corrected = [], 0
-    for seed, *outcomes in zip(SEEDS, released, before, after, strict=True):
+    for seed, *outcomes in zip(seeds, released, before, after, strict=True):
         identity, _, attempts = draw(seed)
         for attempt, old, same, new in zip(attempts, *outcomes, strict=True):
             corrected += (has_changed := new.is_allowed != same.is_allowed)
             if Outcome(*old) != same or (has_changed and not is_corrected(identity, attempt, is_allowed=new[0])):
                 faults.append(f"seed {seed}: {attempt}: 0.5.0 {old}, version 5 {same}, now {new}")
-    print(f"seeds {SEEDS}: {len(SEEDS) * ATTEMPTS} verdicts, {corrected} corrected")
+    print(f"seeds {seeds}: {len(seeds) * ATTEMPTS} verdicts, {corrected} corrected")
     assert not faults, "\n".join(faults)
 
 

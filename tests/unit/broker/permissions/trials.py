@@ -1,13 +1,10 @@
 """Random identities try random operations on all interfaces of a member.
 
-Release 0.5.0 runs this file too, with its own `tests`, so it imports nothing that is newer.
+`tests/data/fifth_release/verdicts.xz` has what release 0.5.0 answered to the first seeds, so the draws must not change.
 """
 
-import asyncio
 import base64
 import contextlib
-import json
-import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from functools import partial
@@ -20,17 +17,12 @@ from urllib.parse import quote
 import grpc
 
 from sybline.state_machine import commands as c
+from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.state_machine.replies import Rejected
 from tests.support.api_server import serving_api
 from tests.support.client import Client
 from tests.support.tenants import METHODS, add_vhost, call
-
-try:
-    from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
-    from tests.unit.broker.login.login_site import Site, serving_logins
-except ModuleNotFoundError:  # In release 0.5.0.
-    from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
-    from tests.broker.login.login_site import Site, serving_logins
+from tests.unit.broker.login.login_site import Site, serving_logins
 
 ATTEMPTS = 25  # For each seed.
 VHOSTS = ("/", "eu")
@@ -343,8 +335,3 @@ async def record(directory: Path, version: int, seeds: range) -> list[list[Outco
             await trials.begin(identity)
             outcomes.append([await trials.run(each) for each in attempts])
     return outcomes
-
-
-if __name__ == "__main__":
-    recorded = asyncio.run(record(Path(sys.argv[1]), 5, range(*map(int, sys.argv[2:]))))
-    Path(sys.argv[1], "outcomes.json").write_text(json.dumps(recorded))

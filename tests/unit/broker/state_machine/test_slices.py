@@ -22,30 +22,9 @@ from sybline.state_machine.streams.segments import IndexSegment, SegmentSummary
 from tests.support.checkpoints import restarted
 from tests.support.cluster import ROOT
 from tests.support.command_log import build_log
-from tests.support.released_logs import RANDOM, replay, run_in_release, write_log
-from tests.support.releases import installed, since
+from tests.support.released_logs import SEEDS, recorded, replay
+from tests.support.releases import LATEST_VERSION
 from tests.support.replicas import Replicas, batch
-
-_WRITE_CHECKPOINT = """
-import sys, msgspec
-from sybline.state_machine.machine import StateMachine
-from tests.support.checkpoints import Checkpoint
-machine = StateMachine()
-for meta, command in log:
-    machine.apply(meta, command)
-saved = {name.lstrip("_"): value for name, value in vars(Checkpoint(machine)).items()}
-sys.stdout.buffer.write(msgspec.msgpack.encode((saved["root"], saved["pages"])))
-"""
-_READ_PASSES = """
-from sybline.state_machine.checkpoints.slices import Cursor
-machine, found, cursor = StateMachine(), [], Cursor(0)
-for meta, command in log:
-    machine.apply(meta, command)
-while cursor.turn < 5:
-    parts, cursor, *_ = machine.read_digest_slice(cursor)
-    found.append(parts)
-sys.stdout.buffer.write(msgspec.msgpack.encode(found))
-"""
 
 
 def read_passes(machine: StateMachine, passes: int = 1, first: int = 0) -> list[list[bytes]]:
@@ -82,23 +61,22 @@ def test_restarts_do_not_change_state_digests(seed: int, monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", since(3))
-def test_checkpoint_of_an_earlier_release_has_the_same_digests_as_its_replayed_log(commit: str) -> None:
-    release, program = installed(commit), RANDOM.format(seed=5, length=1_000)
-    command = [release.python, "-c", program + _WRITE_CHECKPOINT]
-    root, pages = msgspec.msgpack.decode(subprocess.check_output(command, cwd=release.source, timeout=500))
+@pytest.mark.parametrize("version", range(3, LATEST_VERSION + 1))
+def test_checkpoint_of_an_earlier_release_has_the_same_digests_as_its_replayed_log(version: int) -> None:
+    recording = recorded(version)
+    root, pages = msgspec.msgpack.decode(recording.checkpoint)
     loaded = StateMachine.load_checkpoint(root, PageReader(pages.__getitem__, is_kept=True))
-    assert read_passes(loaded, 5) == read_passes(replay(write_log(commit, program)), 5)
+    assert read_passes(loaded, 5) == read_passes(replay(recording.log), 5)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 4))
-@pytest.mark.parametrize("commit", since(versions.INTEGRITY_CHECKS))
-def test_release_computes_the_same_digests_of_the_same_log(commit: str, seed: int) -> None:
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("version", range(versions.INTEGRITY_CHECKS, LATEST_VERSION + 1))
+def test_log_of_a_release_has_the_digests_that_the_release_computed(version: int, seed: int) -> None:
     """Otherwise the members would dispute their states during an upgrade, and send no snapshot."""
-    program = RANDOM.format(seed=seed, length=1_000)
-    expected = msgspec.msgpack.decode(run_in_release(commit, program + _READ_PASSES))
-    assert read_passes(replay(write_log(commit, program)), 5) == expected
+    recording = recorded(version, seed)
+    passes = msgspec.msgpack.encode(read_passes(replay(recording.log), 5))
+    assert hashlib.sha256(passes).digest() == recording.passes_sha256
 
 
 @pytest.mark.slow

@@ -1,25 +1,23 @@
-"""Derives the options of random queues under random policies. As a program: `derived_options.py SEED COUNT`.
+"""Derives the options of random queues under random policies.
 
-Release 0.5.0 runs this file too, so it uses only the options and keys of that release.
+`tests/data/fifth_release/derived_options.xz` has the lines that release 0.5.0 gave for `describe_cases(1, 3_000)`, so
+the draws must not change.
 """
 
 import json
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from random import Random
 
 from sybline import limits
-from sybline.state_machine.declared import queue_definition
 from sybline.state_machine.declared.binding_arguments import write_json
 from sybline.state_machine.declared.policy_keys import read_definition
-from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
-
-if hasattr(queue_definition, "translate"):  # The names in release 0.5.0.
-    arguments_to_options, with_effective_options = queue_definition.translate, QueueDefinition.matching
-else:
-    arguments_to_options = queue_definition.arguments_to_options
-    with_effective_options = QueueDefinition.with_effective_options
+from sybline.state_machine.declared.queue_definition import (
+    BUILT_IN,
+    QueueDefinition,
+    arguments_to_options,
+    derive_options,
+)
 
 STREAM_KEYS = {"max-length-bytes": (0, 40, 90), "max-age": ("1h", "7D")}
 KEYS = {
@@ -74,10 +72,6 @@ def describe_cases(seed: int, count: int) -> Iterator[str]:
         bare, policy = _draw_valid(rng)
         created = bare.with_defaults(_pick(rng, LIMITS)).with_options(_pick(rng, OPTIONS))
         updated = created.with_options(_pick(rng, OPTIONS)).with_defaults(_pick(rng, LIMITS))
-        for each in (created, updated, with_effective_options(created, _pick(rng, OPTIONS))):
+        for each in (created, updated, created.with_effective_options(_pick(rng, OPTIONS))):
             effective = {name: value for name, value in derive_options(each, policy).items() if value != BUILT_IN[name]}
             yield repr((each.type, each.arguments, each.dead_letters, each.options, each.defaults, policy, effective))
-
-
-if __name__ == "__main__":
-    print(*describe_cases(*map(int, sys.argv[1:])), sep="\n")

@@ -1,9 +1,8 @@
 """Options are derived in an effect of the state machine, so no valid policy may fail on any queue."""
 
 import json
-import os
+import lzma
 import random
-import subprocess
 
 import pytest
 
@@ -22,11 +21,11 @@ from sybline.state_machine.declared.queue_definition import derive_options, deri
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.meta import Meta
 from sybline.v1 import accounts_pb2, admin_pb2
-from tests.support import releases
 from tests.support.checkpoints import Checkpoint
 from tests.support.plain_log import PlainLog
 from tests.support.queue_definitions import declaration_of, random_definition, random_keys
 from tests.support.released_logs import replay_pinned
+from tests.support.repository import ROOT
 from tests.unit.broker.state_machine.declared import derived_options
 
 
@@ -105,8 +104,6 @@ def test_queues_of_release_0_4_are_migrated_in_the_background_and_keep_their_mes
 
 @pytest.mark.slow
 def test_definitions_and_effective_options_equal_those_of_release_0_5():
-    seed, count = os.environ.get("OPTIONS_SEED", "1"), os.environ.get("OPTIONS_N", "3000")
-    command = [releases.installed(releases.FIFTH).python, "-P", derived_options.__file__, seed, count]
-    released = subprocess.check_output(command, text=True, timeout=500).splitlines()
-    for found, expected in zip(derived_options.describe_cases(int(seed), int(count)), released, strict=True):
-        assert found == expected, f"OPTIONS_SEED={seed}"
+    released = lzma.decompress((ROOT / "tests/data/fifth_release/derived_options.xz").read_bytes()).decode()
+    for found, expected in zip(derived_options.describe_cases(1, 3_000), released.splitlines(), strict=True):
+        assert found == expected

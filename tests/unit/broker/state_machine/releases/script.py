@@ -22,7 +22,6 @@ from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Rejected, SessionOpened
 from tests.support.cluster import ROOT
 from tests.support.released_logs import ENTRIES, rewrite_log
-from tests.support.releases import BY_STATE_VERSION
 from tests.support.replicas import FOR_EVER_MS, START_MS, Replicas, consumer_named, frame, header_set, token_named
 
 LOGS = ROOT / "tests/data/rules"
@@ -116,6 +115,11 @@ class Scenario:
         return self.steps.__name__
 
     @property
+    def writer_version(self) -> int:
+        """Return the state version of the release that writes its log."""
+        return self.version + self.is_upgrade
+
+    @property
     def path(self) -> Path:
         return LOGS / f"{self.name}.xz"
 
@@ -133,9 +137,9 @@ class Scenario:
             self.steps(script)
         return script.log
 
-    def write_with_release(self) -> bytes:
+    def write_with_release(self, commit: str) -> bytes:
         """Return the log as its release writes it."""
-        log, commit = self.run(), BY_STATE_VERSION[self.version + self.is_upgrade]
+        log = self.run()
         states = compared_entries(len(log))
         entries = msgspec.msgpack.decode(rewrite_log(commit, log, states=states, lowered=self.lowered))
         # Digests do not compress, so the entries that only fill a table have none.

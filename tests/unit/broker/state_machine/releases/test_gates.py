@@ -1,4 +1,4 @@
-"""Whatever this program may propose at a release's state version, that release reads and applies in the same way."""
+"""The last release reads and applies whatever this program may propose at its state version, in the same way."""
 
 import types
 from contextlib import suppress
@@ -32,16 +32,15 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.versions import Stored, StoredMap, required_state_version
 from tests.support.command_log import build_log
 from tests.support.released_logs import replay, rewrite_log, run_in_release
-from tests.support.releases import BY_STATE_VERSION
+from tests.support.releases import LATEST, LATEST_VERSION
 from tests.unit.broker.state_machine.releases.script import Script
 
-each_release = pytest.mark.parametrize(("version", "commit"), BY_STATE_VERSION.items())
-# The first release drops unknown fields, so a command counts as read only if it is encoded again with all that it had.
+# A command counts as read only if it is encoded again with all that it had.
 READ = """
 def error(payload):
     try:
         again = codec.encode_request(0, 0, 0, codec.decode_command(payload))
-    except Exception as failure:  # Each release has its own decoding errors.
+    except Exception as failure:  # The test lists every command that fails, whatever the error.
         return repr(failure)
     given, kept = (msgspec.msgpack.decode(each[33:]) for each in (payload, again))
     return "" if kept[: len(given)] == given else f"it was read as {kept}"
@@ -77,13 +76,10 @@ def samples(annotation):
 
 
 @pytest.mark.slow
-@each_release
-def test_release_reads_every_command_and_field_that_its_state_version_allows(version, commit):
-    allowed = [each for each in samples(AnyCommand) if required_state_version(each) <= version]
-    if version == versions.FIRST:  # It is the one command that is proposed only to members that know a later version.
-        allowed = [each for each in allowed if not isinstance(each, RaiseVersion)]
+def test_last_release_reads_every_command_and_field_that_its_state_version_allows():
+    allowed = [each for each in samples(AnyCommand) if required_state_version(each) <= LATEST_VERSION]
     payloads = [codec.encode_request(0, 0, 0, each) for each in allowed]
-    errors = msgspec.msgpack.decode(run_in_release(commit, READ, payloads))
+    errors = msgspec.msgpack.decode(run_in_release(LATEST, READ, payloads))
     assert len(allowed) > 30
     assert [(command, error) for command, error in zip(allowed, errors, strict=True) if error] == []
 
@@ -97,12 +93,11 @@ def option_values(option):
 
 
 @pytest.mark.slow
-@each_release
-async def test_release_applies_every_option_and_policy_key_that_its_state_version_allows(version, commit):
-    script, used = Script(version), set()
+async def test_last_release_applies_every_option_and_policy_key_that_its_state_version_allows():
+    script, used = Script(LATEST_VERSION), set()
 
     async def propose(command):
-        if required_state_version(command) > version:
+        if required_state_version(command) > LATEST_VERSION:
             raise MembersTooOld("a member runs an earlier version of Sybline")
         return script.apply(command)
 
@@ -129,19 +124,16 @@ async def test_release_applies_every_option_and_policy_key_that_its_state_versio
         with suppress(ValueError, MembersTooOld):
             read_definition(policy.definition, is_operator=is_operator)
             await propose(PutPolicy(script.root, policy))
-    assert {"max_bytes", "max_attempts"} <= used
-    assert ("message_ttl_ms" in used, "paused" in used) == (version >= 3, version >= 6)
+    assert {"max_bytes", "max_attempts", "message_ttl_ms", "paused"} <= used
     last = range(len(script.log), len(script.log) + 1)
-    replay(rewrite_log(commit, script.log, states=last), states=last)
+    replay(rewrite_log(LATEST, script.log, states=last), states=last)
 
 
 @pytest.mark.slow
-@each_release
-@pytest.mark.parametrize("seed", [1])
-def test_release_applies_a_random_log_of_this_program_in_the_same_way(version, commit, seed):
-    log = takewhile(lambda entry: entry[1] != RaiseVersion(version + 1), build_log(seed, 1_500))
-    allowed = [(meta, each if required_state_version(each) <= version else Tick()) for meta, each in log]
-    assert replay(rewrite_log(commit, allowed)).version == version
+def test_last_release_applies_a_random_log_of_this_program_in_the_same_way():
+    log = takewhile(lambda entry: entry[1] != RaiseVersion(LATEST_VERSION + 1), build_log(1, 1_500))
+    allowed = [(meta, each if required_state_version(each) <= LATEST_VERSION else Tick()) for meta, each in log]
+    assert replay(rewrite_log(LATEST, allowed)).version == LATEST_VERSION
 
 
 def test_batch_needs_the_state_version_of_its_newest_part(monkeypatch):

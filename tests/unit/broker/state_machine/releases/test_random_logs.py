@@ -1,9 +1,9 @@
-"""Logs of earlier releases replay to the same result, so mixed-version clusters stay consistent."""
+"""The logs that each release has written replay to the same replies and states."""
 
 import pytest
 
-from tests.support.released_logs import RANDOM, replay, replay_pinned, write_log
-from tests.support.releases import BY_STATE_VERSION
+from tests.support.released_logs import SEEDS, recorded, replay, replay_pinned
+from tests.support.releases import LATEST_VERSION
 
 
 def test_golden_log_reproduces_the_replies_and_states_of_release_0_4():
@@ -13,7 +13,7 @@ def test_golden_log_reproduces_the_replies_and_states_of_release_0_4():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 5))
-@pytest.mark.parametrize(("version", "commit"), BY_STATE_VERSION.items())
-def test_random_logs_reproduce_the_replies_and_states_of_each_release(commit, version, seed):
-    assert replay(write_log(commit, RANDOM.format(seed=seed, length=1_500))).version == version
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("version", range(1, LATEST_VERSION + 1))
+def test_random_logs_reproduce_the_replies_and_states_of_each_release(version, seed):
+    assert replay(recorded(version, seed).log).version == version

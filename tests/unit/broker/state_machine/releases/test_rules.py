@@ -14,7 +14,7 @@ from sybline.state_machine.checkpoints.checkpoint import Root
 from tests.support.checkpoints import Checkpoint
 from tests.support.code_edits import find_places, replaced
 from tests.support.released_logs import replay
-from tests.support.releases import BY_STATE_VERSION
+from tests.support.releases import LATEST_VERSION
 from tests.unit.broker.state_machine.releases.script import compared_entries, load_scenarios
 
 SCENARIOS = load_scenarios()
@@ -38,7 +38,7 @@ def bounds_of_versions(node):
 def is_unreleased_migration(bound):
     """No release can write its log yet."""
     version = getattr(versions, getattr(bound.node, "attr", ""), versions.FIRST)
-    return bound.function == "decide_raise_version" and version not in BY_STATE_VERSION
+    return bound.function == "decide_raise_version" and version > LATEST_VERSION
 
 
 BOUNDS = [each for each in find_places(bounds_of_versions) if each.file != "versions.py"]
@@ -113,11 +113,3 @@ def test_a_replay_fails_without_all_guards_of_the_rule(rule, monkeypatch):
     """Guards that depend on each other may each be noticed alone, and still hide a change of the rule."""
     monkeypatch.setattr(versions, rule, 0)
     assert fails_a_replay(rule)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("version", BY_STATE_VERSION)
-def test_release_writes_the_stored_logs_again(version):
-    for each in SCENARIOS:
-        if each.version + each.is_upgrade == version:
-            assert each.write_with_release() == each.released_log(), each.name
