@@ -9,7 +9,6 @@ from contextlib import ExitStack, asynccontextmanager
 
 import sybline
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
-from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import wall_clock_s
 
 APPLICATION = """
@@ -25,12 +24,12 @@ class Beats(ExitStack):
         self.cluster, self._directory = cluster, directory
         self.seen = defaultdict(dict)  # By schedule and message id: the due time and the time of receipt, in seconds.
 
-    def start(self, *arguments, scheme="amqp", **environment):
+    def start(self, *arguments, scheme="amqp", python=sys.executable, **environment):
         url = ";".join(map(self.cluster.amqp_url, self.cluster.members))
         if scheme == "sybline":
             url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(self.cluster.addresses)}"
         command = [
-            sys.executable,
+            python,
             *(arguments or ("-m", "celery", "--quiet", "-A", "shop", "beat", "--loglevel", "warning")),
         ]
         process = self.enter_context(
@@ -50,15 +49,11 @@ class Beats(ExitStack):
 
 
 @asynccontextmanager
-async def beside_cluster(directory, source, members=3, program=None):
+async def beside_cluster(directory, source, members=3):
     """Yield the `Beats` of an application that ends with `source`."""
     (directory / "shop.py").write_text(APPLICATION + source)
     with Cluster(directory / "cluster", members=members, amqp=True) as cluster, Beats(cluster, directory) as beats:
-        for each in cluster.members if program else ():
-            cluster[each].program = program
         await cluster.start_and_wait()
-        if program:
-            await wait_for_common_version(cluster)
         async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             await broker.create_queue("celery", max_attempts=0)
             async with asyncio.TaskGroup() as tasks:

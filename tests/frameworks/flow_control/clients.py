@@ -15,12 +15,10 @@ from pathlib import Path
 
 import pytest
 
-import sybline
 from tests.frameworks.flow_control.bounds import needed_burst, peak_concurrency
 from tests.frameworks.flow_control.jobs import JOBS
 from tests.interop.amqp_suites.programs import building
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
-from tests.support.releases import FIFTH, SIXTH, installed
 from tests.support.transcripts import is_as_shown, read_blocks
 from tests.support.waiting import wait_for, wait_until
 
@@ -169,43 +167,3 @@ async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:
     assert ten_per_s < 6 <= one_per_s
     assert unlimited_s < 10 <= limited_s
     assert fair_s < unfair_s / 4
-
-
-async def test_mixed_version_cluster_rejects_flow_control_options_but_accepts_their_defaults(
-    tmp_path: Path,
-) -> None:
-    with Cluster(tmp_path, members=3, settings=STEADY) as cluster:
-        cluster[3].program = (await asyncio.to_thread(installed, FIFTH)).program
-        await cluster.start_and_wait()
-        new, old = (sybline.connect(cluster[each].address, username=ADMIN, password=ADMIN_PASSWORD) for each in (1, 3))
-        async with new, old:
-            await new.create_queue("q", paused=False, max_unacked=0)
-            await new.update_queue("q", paused=False, rate_limit=0, message_ttl_ms=5_000)
-            with pytest.raises(sybline.BrokerError) as rejected:
-                await new.update_queue("q", paused=True)
-            assert rejected.value.reason == "MEMBERS_TOO_OLD"
-            assert (await old.queue_info("q")).options.message_ttl_ms == 5_000
-
-
-async def test_cluster_with_a_member_of_0_6_rejects_the_new_options_and_still_pauses(tmp_path: Path) -> None:
-    with Cluster(tmp_path, members=3, settings=STEADY) as cluster:
-        cluster[3].program = (await asyncio.to_thread(installed, SIXTH)).program
-        await cluster.start_and_wait()
-        new, old = (sybline.connect(cluster[each].address, username=ADMIN, password=ADMIN_PASSWORD) for each in (1, 3))
-        async with new, old:
-            await new.create_queue("q", unique_until="none", group_rate_limit=0)
-            for call in (
-                new.update_queue("q", unique_until="ack"),
-                new.update_queue("q", group_rate_limit=5),
-                new.create_queue("other", queue_type="quorum", arguments={"x-message-deduplication": True}),
-                new.update_group("q", "acme", paused=True),
-                old.update_group("q", "acme", paused=True),
-                old.group_exceptions("q"),
-            ):
-                with pytest.raises(sybline.BrokerError) as rejected:
-                    await call
-                assert rejected.value.reason == "MEMBERS_TOO_OLD"
-            with pytest.raises(sybline.BrokerError, match="does not know the option"):
-                await old.update_queue("q", unique_for_ms=5_000)
-            await new.update_queue("q", paused=True)
-            assert (await old.queue_info("q")).held_by == "paused"

@@ -225,35 +225,16 @@ def test_idle_entries_cause_no_search_through_all_schemas(tmp_path):
 
 
 @pytest.mark.slow
-async def test_scheduler_of_release_0_8_doubles_no_run_beside_a_new_one(tmp_path):
+async def test_scheduler_of_the_last_release_doubles_no_run_beside_a_new_one(tmp_path):
     async with beside_cluster(tmp_path, DJANGO + ENTRIES.replace("(1, 3)", "(2,)"), members=1) as beats:
         assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
-        old = beats.start(PYTHONPATH=str(releases.installed(releases.EIGHTH).source / "broker/src"))
+        old = beats.start(python=(await asyncio.to_thread(releases.installed)).python)
         await wait_for_runs(beats, 1)
         new = beats.start()
         await wait_for((tmp_path / f"started-{new.pid}").exists, what="the new scheduler")
         await wait_for_runs(beats, 3)
         old.kill()
         await wait_for_runs(beats, 2)
-        assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
-        assert min(steps_s(beats, "own")) > 0.99
-        assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]
-
-
-@pytest.mark.slow
-async def test_schedulers_double_no_run_on_a_member_of_release_0_8(tmp_path):
-    source, program = DJANGO + ENTRIES.replace("(1, 3)", "(2,)"), releases.installed(releases.EIGHTH).program
-    async with beside_cluster(tmp_path, source, members=1, program=program) as beats:
-        assert await asyncio.to_thread(beats.start("shop.py").wait, HANG_S) == 0
-        running = beats.start()
-        await wait_for(lambda: beats.seen["own"], what="a last run that later schedulers must learn")
-        for scheme in ("sybline", "amqp"):
-            former, running = running, beats.start(scheme=scheme)
-            await wait_for((tmp_path / f"started-{running.pid}").exists, what="the next scheduler")
-            await wait_for_runs(beats, 2)
-            former.kill()
-            count = len(beats.seen["own"]) + 2
-            await wait_for(lambda count=count: len(beats.seen["own"]) >= count, what=f"runs over {scheme}")
         assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
         assert min(steps_s(beats, "own")) > 0.99
         assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]

@@ -20,7 +20,7 @@ from sybline.celery.transport.results import is_result_queue
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.filter_model import call_as
-from tests.support.releases import FIFTH, SECOND, installed
+from tests.support.releases import installed
 from tests.support.repository import ROOT
 from tests.support.waiting import HANG_S, wait_for
 
@@ -251,11 +251,9 @@ async def test_new_worker_syncs_revoked_tasks_and_logs_no_password(local: Applic
     assert api.log.machine.vhost(0).queues_of("celeryev/worker.#"), "Gossip runs"
 
 
-@pytest.mark.parametrize(("commit", "old"), [(SECOND, "worker"), (SECOND, "producer"), (FIFTH, "worker")])
-async def test_celery_transport_interoperates_with_earlier_releases(
-    local: Application, api: Api, commit: str, old: str
-) -> None:
-    python = {"worker": sys.executable, "producer": sys.executable, old: str(installed(commit).python)}
+@pytest.mark.parametrize("old", ["worker", "producer"])
+async def test_celery_transport_interoperates_with_the_last_release(local: Application, api: Api, old: str) -> None:
+    python = {"worker": sys.executable, "producer": sys.executable, old: str(installed().python)}
     local.configure(result_backend="rpc://", task_queue_max_priority=9, worker_direct=True)
     local.start_worker("one", "-P", "solo", "--without-mingle", python=python["worker"])
     await local.is_ready("one")
@@ -269,9 +267,9 @@ print(len(app.control.ping(timeout=60, limit=1)))
     assert local.effects() == ["work urgent", "work direct"]
 
 
-async def test_an_application_works_with_a_member_of_release_0_2_0(tmp_path: Path) -> None:
+async def test_an_application_works_with_a_member_of_the_last_release(tmp_path: Path) -> None:
     with Cluster(tmp_path / "cluster", members=1) as cluster:
-        cluster[1].program = installed(SECOND).program
+        cluster[1].program = installed().program
         await cluster.start_and_wait()
         with closing(Application(tmp_path, cluster.addresses)) as application:
             application.configure(result_backend="rpc://", task_queue_max_priority=9, worker_send_task_events=True)
@@ -283,7 +281,6 @@ async def test_an_application_works_with_a_member_of_release_0_2_0(tmp_path: Pat
                 "assert app.control.ping(timeout=60, limit=1)"
             )
             assert application.effects() == ["work urgent"]
-            assert application.log("one").count("is used without max_priority=9") == 1
             assert "Traceback" not in application.log("one")
 
 

@@ -12,11 +12,9 @@ import pytest
 import sybline
 from sybline.v1 import queues_pb2
 from tests.frameworks.flow_control.bounds import needed_burst, peak_concurrency
-from tests.support import releases
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp, serving_jobs
-from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -143,24 +141,14 @@ class TestLongForms:
             assert await count_unacked(broker) == held
 
     @pytest.mark.parametrize("scheme", SCHEMES)
-    async def test_limited_queue_waits_for_the_upgrade_and_a_rollback_frees_it(self, tmp_path: Path, scheme) -> None:
-        with Cluster(tmp_path / "cluster", members=1, amqp=True) as cluster:
-            current, cluster[1].program = cluster[1].program, releases.installed(releases.NINTH).program
-            await cluster.start_and_wait()
-            await wait_for_common_version(cluster)
-            with JobApp(tmp_path, "slots_app", url_of(cluster, scheme, 1)) as app:
-                write_setup(app, queues={"mail": {"rate_limit": "1/h", "rate_burst": 1}}, queue_order=["mail"])
-                await app.run("send('mail', 'mail', 'jobs')")
-                await start(app, "-P threads -c 2")
-                assert await wait_for_starts(app, 1) == ["jobs"]
-                assert "limits in its code: an application's limits need Sybline 0.10.0" in app.log
-                assert "queue_order needs Sybline 0.10.0" in app.log
-                await asyncio.to_thread(cluster[1].stop)
-                cluster[1].program = current
-                await cluster.restart(1)
-                await wait_for_starts(app, 2)
-                await app.stop_worker()
-                assert len(app.notes("start")) == 2
-                write_setup(app)
-                await start(app, "-P threads -c 2")
-                await wait_for_starts(app, 3)
+    async def test_rollback_to_code_without_limits_frees_a_limited_queue(self, tmp_path: Path, scheme) -> None:
+        async with serving_jobs(tmp_path, "slots_app", scheme) as (app, _, _):
+            write_setup(app, queues={"mail": {"rate_limit": "1/h", "rate_burst": 1}}, queue_order=["mail"])
+            await app.run("send('mail', 'mail', 'jobs')")
+            await start(app, "-P threads -c 2")
+            await wait_for_starts(app, 2)
+            await app.stop_worker()
+            assert len(app.notes("start")) == 2
+            write_setup(app)
+            await start(app, "-P threads -c 2")
+            await wait_for_starts(app, 3)

@@ -17,7 +17,6 @@ from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.job_apps import JobApp
-from tests.support.upgrades import wait_for_common_version
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -111,8 +110,6 @@ async def working(
         if release:
             cluster[1].program = (await asyncio.to_thread(releases.installed, release)).program
         await cluster.start_and_wait()
-        if release:
-            await wait_for_common_version(cluster)
         login = f"{ADMIN}:{quote(ADMIN_PASSWORD)}"
         ports = [urlsplit(cluster.amqp_url(each + 1)).port for each in range(members)]
         async with (
@@ -267,7 +264,7 @@ async def test_task_is_still_cancelled_on_request(tmp_path: Path, monkeypatch) -
         assert scene.app.notes("end") == [("long",)]
 
 
-@pytest.mark.parametrize("release", ["", releases.TENTH])
+@pytest.mark.parametrize("release", ["", releases.LATEST])
 async def test_worker_outlives_a_silent_path_and_restarts_under_its_name(tmp_path: Path, release: str) -> None:
     async with working(tmp_path, "prefork", release=release) as scene:
         scene.path.silence()

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from sybline.util.operating_system import IS_LINUX
-from sybline_operator.cluster.broker_admin import AdminError, GrpcAdmin
+from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.execute import execute_step
 from sybline_operator.planning.steps import RemoveMember
@@ -18,7 +18,7 @@ from tests.support.admin_cli import id_at, membership, run_members
 from tests.support.amqp import AmqpClient, Channel
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.needs import missing
-from tests.support.releases import SIXTH, installed
+from tests.support.releases import installed
 from tests.support.waiting import wait_for, wait_until
 
 pytestmark = pytest.mark.integration
@@ -183,21 +183,16 @@ async def test_removal_waits_for_a_job_and_a_member_that_stays_after_all_serves_
             assert await count_ready(await connect(1, NEIGHBOUR), "mail") == 0
 
 
-async def test_job_on_a_member_of_release_0_6_is_waited_for_under_a_leader_of_that_release(tmp_path: Path) -> None:
-    earlier = await asyncio.to_thread(installed, SIXTH)
+async def test_job_on_a_member_of_the_last_release_is_waited_for_under_a_leader_of_that_release(tmp_path: Path) -> None:
+    earlier = await asyncio.to_thread(installed)
     with Cluster(tmp_path, amqp=True, settings=SETTINGS) as members:
         for member in (2, 3):
             members[member].program = earlier.program
         async with connecting(members) as connect:
             events, jobs = await connect(1, WORKER), await start_job(await connect(2, WORKER), "reports")
             idle, _ = await connect(1, NEIGHBOUR), await connect(2, NEIGHBOUR)
-            old = await id_at(members[1].address, members[2].peer_address)
-            for asked in (members[1], members[3]):
-                assert "MEMBERS_TOO_OLD" in (await run_members(asked.address, "remove", str(old), "--drain")).err
-                with pytest.raises(AdminError, match=r"^RemoveMember: "):  # The operator skips the drain.
-                    await reconcile(asked.address, RemoveMember(old, "member-2", 999, "the version is wrong"))
             members[1].signal(signal.SIGTERM)  # This also transfers its leadership.
-            assert (await idle.client.wait_for_end())["reply_code"] == 320  # It has given up on a report of member 2.
+            assert (await idle.client.wait_for_end())["reply_code"] == 320
             assert await count_ready(events, "reports") == 0
             jobs.send("basic.ack", delivery_tag=1)
             assert (await events.client.wait_for_end())["reply_code"] == 320

@@ -3,7 +3,7 @@
 import asyncio
 import base64
 import json
-import subprocess
+import tarfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,11 +13,9 @@ import pytest
 
 from sybline.cli.main import main
 from sybline.state_machine import versions
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.backups import Store, succeeded
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.rabbitmq_exports import ONE_VHOST, WHOLE_BROKER
-from tests.support.releases import FOURTH, THIS, installed
-from tests.support.upgrades import replace_program
-from tests.support.waiting import HANG_S
 from tests.unit.broker.rest.rest_site import request
 from tests.upgrades.mixed.released_output import wait_for_version
 
@@ -71,6 +69,11 @@ async def test_amqp_client_works_with_a_user_imported_from_rabbitmq(
 
 
 # --- queues that release 0.4.0 imported ---
+# That release wrote this backup. It had imported `build_export` with its command into the virtual hosts `old-command`
+# and `old-http`, and over HTTP into `http-http`. Then each queue got a message, `tuned` of `old-command` a retry delay,
+# and `tuned` of `http-http` the binding below.
+BACKUP = ROOT / "tests/data/fourth_release/imported.tar.xz"
+BINDING_ID, BINDING_ARGUMENTS = "k~67ddf116d3d3", {"x-match": "any", "size": 5}
 OLD_QUEUES: dict[str, dict[str, Any]] = {
     "capped": {"x-queue-type": "classic"},
     "timed": {"x-queue-type": "classic", "x-queue-mode": "lazy", "x-max-priority": 3},
@@ -102,9 +105,11 @@ async def test_reimporting_definitions_repairs_queues_imported_by_release_0_4_an
 ) -> None:
     """The virtual hosts are named for how they are imported, before and after the upgrade."""
     cluster = own_cluster(members=1, management=True)
-    cluster[1].program = old = (await asyncio.to_thread(installed, FOURTH)).program
+    with tarfile.open(BACKUP) as archive:
+        archive.extractall(tmp_path)
+    succeeded(await Store(str(tmp_path / "store")).restore(cluster[1], "--suspend-expiry"))
     await cluster.start_and_wait()
-    await wait_for_version(cluster, 4)
+    await wait_for_version(cluster, versions.KNOWN)
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     server = ["--server", cluster[1].address, "--user", ADMIN]
     login = {"authorization": f"Basic {base64.b64encode(f'{ADMIN}:{ADMIN_PASSWORD}'.encode()).decode()}"}
@@ -123,27 +128,14 @@ async def test_reimporting_definitions_repairs_queues_imported_by_release_0_4_an
         (file := tmp_path / "export.json").write_text(json.dumps(build_export(*vhosts)))
         return ["definitions", "import", str(file), "--all-vhosts"]
 
-    command = [str(old), *importing("old-command", "old-http"), *server]
-    await asyncio.to_thread(subprocess.run, command, check=True, timeout=HANG_S)
-    await run(*importing("new-command"))
-    await ask("POST", "definitions", build_export("http-http"))
-    await run("queues", "update", "tuned", "--vhost", "old-command", "--retry-delay", "5s")
-    for each in await ask("GET", "queues"):
-        message = {"routing_key": each["name"], "payload": "kept", "payload_encoding": "string", "properties": {}}
-        await ask("POST", f"exchanges/{each['vhost']}/amq.default/publish", message)
     between = "bindings/http-http/e/amq.headers/q/tuned"
-    await ask("POST", between, {"routing_key": "k", "arguments": {"x-match": "any", "size": 5}})
-    [binding] = await ask("GET", between)
-
-    await replace_program(cluster, 1, THIS)
-    await wait_for_version(cluster, versions.KNOWN)
-    assert (await ask("GET", f"{between}/{binding['properties_key']}"))["arguments"] == binding["arguments"]
-    await ask("DELETE", f"{between}/{binding['properties_key']}")
+    assert (await ask("GET", f"{between}/{BINDING_ID}"))["arguments"] == BINDING_ARGUMENTS
+    await ask("DELETE", f"{between}/{BINDING_ID}")
     assert await ask("GET", between) == [], "the id that release 0.4.0 gave the binding still works"
-    [note] = (await run(*importing("old-command", "new-command"), "--repair"))["omissions"]
+    [note] = (await run(*importing("old-command"), "--repair"))["omissions"]
     assert "repaired, and keeps options that the export lacks (retry_delay_ms" in note["reason"]
     await ask("POST", "definitions", build_export("old-http", "http-http"))
-    vhosts = ("old-command", "new-command", "old-http", "http-http")
+    vhosts = ("old-command", "old-http", "http-http")
     assert (await run(*importing(*vhosts)))["changes"] == []
     for vhost in vhosts:
         listed = {each["name"]: (each["arguments"], each["messages"]) for each in await ask("GET", f"queues/{vhost}")}

@@ -152,8 +152,7 @@ async def publish(broker: sybline.Broker, key: str, label: str, count: int) -> N
 
 @pytest.mark.parametrize("event", EVENTS)
 async def test_running_clients_skip_no_message_and_ack_no_other_one(tmp_path: Path, event: str) -> None:
-    # A member cannot tell a rollback for a released reader.
-    pythons = [sys.executable] + [releases.installed(releases.TENTH).python] * (event != "rollback")
+    pythons = [sys.executable, releases.installed().python]
     async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
         await broker.create_queue("ledger", key="all", queue_type="stream")
         await broker.create_queue("jobs", key="all")
@@ -224,7 +223,7 @@ async def test_cursors_of_a_lost_history_are_rejected(tmp_path: Path, event: str
 
 @pytest.mark.parametrize("event", ["restore", "recovery", "rollback"])
 async def test_readers_continue_if_all_that_they_have_read_is_in_the_new_history(tmp_path: Path, event: str) -> None:
-    pythons = [sys.executable, releases.installed(releases.TENTH).python]
+    pythons = [sys.executable, releases.installed().python]
     async with facing(event, tmp_path) as disaster, sybline.connect(disaster.url) as broker:
         await broker.create_queue("ledger", key="all", queue_type="stream")
         await publish(broker, "all", "saved", 3)
@@ -312,7 +311,7 @@ async def test_released_reader_notices_a_successor_without_own_ids(tmp_path: Pat
             await disaster.save()
             await disaster.release_state_version()
             await publish(broker, "ledger", "lost", 2)
-        with disaster.consumer(releases.installed(releases.TENTH).python, "ledger") as (process, output):
+        with disaster.consumer(releases.installed().python, "ledger") as (process, output):
             await wait_for_line(output, "lost-1")
             process.send_signal(signal.SIGSTOP)
             if successor == "new cluster":

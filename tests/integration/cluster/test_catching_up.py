@@ -1,4 +1,4 @@
-"""Snapshots between real members, of this release and of 0.5.0."""
+"""Snapshots between real members, of this release and of the last one."""
 
 import asyncio
 from pathlib import Path
@@ -8,15 +8,15 @@ import pytest
 from tests.support.absences import SETTINGS, Absences, installs
 from tests.support.admin_cli import members
 from tests.support.cluster import STEADY, Cluster
-from tests.support.releases import FIFTH, installed
+from tests.support.releases import installed
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.integration
 BACKLOG_MB = 10
 
 
-async def test_lagging_member_catches_up_from_a_snapshot_sent_to_or_from_release_0_5(tmp_path: Path) -> None:
-    earlier = installed(FIFTH).program
+async def test_lagging_member_catches_up_from_a_snapshot_sent_to_or_from_the_last_release(tmp_path: Path) -> None:
+    earlier = installed().program
     with Cluster(tmp_path, settings={**SETTINGS, **STEADY}) as cluster:
         absences = Absences(cluster)
         cluster[3].program = earlier
@@ -42,6 +42,6 @@ async def test_lagging_member_catches_up_from_a_snapshot_sent_to_or_from_release
         await catch_up(1, source=2)
         assert all(each["base_index"] for each in installs(cluster[1])), "it reuses its backlog"
 
-        await catch_up(3, source=1)  # 0.5.0 gets the files that member 1 has joined
+        await catch_up(3, source=1)  # The release gets the files that member 1 has joined
         await catch_up(2, source=3)
         await absences.drain(2)

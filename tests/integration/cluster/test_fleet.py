@@ -11,7 +11,7 @@ from tests.faults.chaos.rounds import FLEET_QUICK
 from tests.faults.chaos.run import judge, run_chaos
 from tests.support.cluster import Cluster
 from tests.support.load import Load, running_load
-from tests.support.releases import FIFTH, THIS, installed
+from tests.support.releases import THIS, installed
 from tests.support.upgrades import replace_program, wait_for_newest_version
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
@@ -23,11 +23,13 @@ async def test_many_clients_lose_nothing_while_members_are_killed(tmp_path: Path
     assert outcome.is_clean, f"seed {SEED}: {outcome.summary()}"
 
 
-async def test_clients_are_served_throughout_an_upgrade_from_release_0_5(own_cluster: Callable[..., Cluster]) -> None:
-    fifth = await asyncio.to_thread(installed, FIFTH)
+async def test_clients_are_served_throughout_an_upgrade_from_the_last_release(
+    own_cluster: Callable[..., Cluster],
+) -> None:
+    earlier = await asyncio.to_thread(installed)
     cluster = own_cluster(settings={"NODE_TTL": f"{FLEET_LOAD.lease_s:g}"})
     for member in cluster.members.values():
-        member.program = fifth.program
+        member.program = earlier.program
     await cluster.start_and_wait()
     async with (
         running_load(Load(cluster.addresses, FLEET_LOAD, SEED)) as load,

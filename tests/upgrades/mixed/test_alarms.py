@@ -1,4 +1,4 @@
-"""Resource alarms in a cluster with members of release 0.6.0."""
+"""Resource alarms in a cluster with members of the last release."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ async def test_leader_with_an_alarm_yields_to_a_member_of_the_previous_release(t
     with Cluster(tmp_path, settings=STEADY) as cluster:
         new = cluster[1]
         add_settings_file(new)
-        cluster[2].program = cluster[3].program = releases.installed(releases.SIXTH).program
+        cluster[2].program = cluster[3].program = releases.installed().program
         await cluster.start_and_wait()
         await members(new.address, "transfer-leadership", "1")
         with memory_alarm(new):
