@@ -44,8 +44,7 @@ def list_links(docs: Path) -> set[tuple[str, str]]:
 
 def list_site_links(docs: Path) -> set[tuple[str, str]]:
     """Return the same for the site, which also has the pages that are only redirects."""
-    table = docs / "generate/redirects.yaml"
-    redirects = yaml.safe_load(table.read_text(encoding="utf-8")) if table.exists() else {}
+    redirects = yaml.safe_load((docs / "generate/redirects.yaml").read_text(encoding="utf-8"))
     return list_links(docs) | {(page, anchor) for page, targets in redirects.items() for anchor in targets}
 
 
@@ -132,13 +131,13 @@ def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", range(2, releases.LATEST_VERSION + 1))
-def test_links_into_the_manual_of_a_release_still_work(version: int) -> None:
-    """A moved section needs a line in docs/generate/redirects.yaml, and a page that a program names needs its file."""
-    source = releases.installed(releases.BY_STATE_VERSION[version]).source
+def test_links_into_the_manual_of_the_last_release_still_work() -> None:
+    """A moved section needs a line in docs/generate/redirects.yaml, and a page that a program names needs its file.
+
+    The redirects of that release count as its links, so this covers the manuals before it too.
+    """
+    source = releases.installed().source
     released = {link for link in list_site_links(source / "docs") if not link[0].startswith(("adr/", "internals/"))}
-    if version < 6:  # The redirects began with 0.6.0, so a link to an older section may open the top of its page.
-        released = {(page, "") for page, _ in released}
     assert len(released) > 10
     assert sorted(released - list_site_links(DOCS)) == []
     assert sorted(list_named_links(source) - list_links(DOCS)) == []

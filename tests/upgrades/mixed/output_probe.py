@@ -1,8 +1,8 @@
 """Uses a member as a script does, and prints all machine-readable output as one JSON object, by its source.
 
-It runs with the interpreter of any release, so it imports only what all of them have. A command or a route that fails
-is left out, because earlier releases lack many. The arguments are the gRPC, HTTP and management ports, and the data
-directory of a stopped member.
+It also runs with the interpreter of the last release, so it imports only what that has. A command or a route that fails
+is left out, because that release lacks the new ones. The arguments are the gRPC, HTTP and management ports, and the
+data directory of a stopped member.
 """
 
 import base64
@@ -104,13 +104,12 @@ def run(line: str) -> str:
 
 
 def ask(port: str, path: str, authorization: str, body: object = None, method: str = "") -> str:
-    """Return the body of a response, or "" if the release lacks the listener."""
+    """Return the body of a response."""
     connection = http.client.HTTPConnection("127.0.0.1", int(port), timeout=120)
-    with contextlib.closing(connection), contextlib.suppress(ConnectionRefusedError):
+    with contextlib.closing(connection):
         content = None if body is None else json.dumps(body)
         connection.request(method or ("POST" if content else "GET"), path, content, {"authorization": authorization})
         return connection.getresponse().read().decode()
-    return ""
 
 
 def probe_commands(server: str, directory: str) -> Iterator[tuple[str, str]]:
@@ -131,14 +130,14 @@ def probe_commands(server: str, directory: str) -> Iterator[tuple[str, str]]:
 def probe_routes(port: str, management: str) -> Iterator[tuple[str, str]]:
     login = {"username": "sybline", "password": os.environ["SYB_PASSWORD"]}
     basic = f"Basic {base64.b64encode(':'.join(login.values()).encode()).decode()}"
-    if "token" in (session := ask(port, "/api/v1/login", basic, login)):
-        yield "POST /api/v1/login", session
-        token = f"Bearer {json.loads(session)['token']}"
-        for path in REST.split():
-            yield f"GET /api/v1/{path}", ask(port, f"/api/v1/{path}", token)
-        yield "POST /api/v1/definitions", ask(port, "/api/v1/definitions", token, {"queues": {"posted": {}}})
+    session = ask(port, "/api/v1/login", basic, login)
+    yield "POST /api/v1/login", session
+    token = f"Bearer {json.loads(session)['token']}"
+    for path in REST.split():
+        yield f"GET /api/v1/{path}", ask(port, f"/api/v1/{path}", token)
+    yield "POST /api/v1/definitions", ask(port, "/api/v1/definitions", token, {"queues": {"posted": {}}})
     ask(management, "/api/permissions/v/ann", basic, dict.fromkeys(("configure", "write", "read"), ".*"), "PUT")
-    while (overview := ask(management, "/api/overview", basic)) and "publish_details" not in overview:
+    while "publish_details" not in ask(management, "/api/overview", basic):
         time.sleep(0.2)  # Rates need two samples. The caller has the deadline.
     for path in MANAGEMENT.split():
         yield f"GET /api/{path}", ask(management, f"/api/{path}", basic)

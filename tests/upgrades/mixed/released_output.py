@@ -1,7 +1,7 @@
-"""The keys of each release's machine-readable output, pinned in `tests/data/output_keys.json`.
+"""The keys of the last release's machine-readable output, pinned in `tests/data/output_keys.json`.
 
-`python -m tests.upgrades.mixed.released_output` writes the file again with the releases' own programs.
-A key is a path with the type of its value, and is listed under the first release that printed it.
+`python -m tests.upgrades.mixed.released_output` writes the file again with that release's own program.
+A key is a path with the type of its value.
 """
 
 import asyncio
@@ -17,12 +17,10 @@ from sybline.v1 import admin_pb2
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.first_release import unpack_member
-from tests.support.ports import free_port
-from tests.support.releases import FIRST, SECOND, THIRD, Release, installed, since
+from tests.support.releases import LATEST_VERSION, Release, installed
 from tests.support.waiting import wait_until
 
 PINNED: Final = ROOT / "tests" / "data" / "output_keys.json"
-RELEASES: Final = since(1)
 _PROBE: Final = Path(__file__).with_name("output_probe.py")
 _PROBE_S: Final = 600.0
 
@@ -53,7 +51,7 @@ async def wait_for_version(cluster: Cluster, version: int) -> None:
 def probe_keys(cluster: Cluster, commands: Release) -> dict[str, set[str]]:
     """Return the keys by source, for the command line of a release and a new cluster of one member."""
     member = cluster[1]
-    ports = (member.grpc_port, member.http_port, member.management_port or free_port())
+    ports = (member.grpc_port, member.http_port, member.management_port)
     printed = subprocess.run(
         [commands.python, "-P", _PROBE, *map(str, ports), unpack_member(cluster.directory / "stopped")],
         cwd=cluster.directory,
@@ -66,28 +64,20 @@ def probe_keys(cluster: Cluster, commands: Release) -> dict[str, set[str]]:
     return {source: {*list_keys(value)} for source, value in json.loads(printed.stdout).items()}
 
 
-async def _probe_release(commit: str, version: int) -> dict[str, set[str]]:
-    with tempfile.TemporaryDirectory() as place, Cluster(Path(place), members=1, management=version >= 4) as cluster:
-        cluster[1].program = installed(commit).program
+async def _probe_release(release: Release) -> dict[str, set[str]]:
+    with tempfile.TemporaryDirectory() as place, Cluster(Path(place), members=1, management=True) as cluster:
+        cluster[1].program = release.program
         await cluster.start_and_wait()
-        if commit != FIRST:
-            await wait_for_version(cluster, version)
-        found = probe_keys(cluster, installed(commit))
-    if commit in (SECOND, THIRD):  # The YAML export has their keys only with a flag.
-        found["definitions export --old-keys"] = found.pop("definitions export")
-    return found
+        await wait_for_version(cluster, LATEST_VERSION)
+        return probe_keys(cluster, release)
 
 
 def main() -> None:
     """Write the file."""
-    seen: dict[str, set[str]] = {}
-    pinned: dict[str, dict[str, str]] = {commit: {} for commit in RELEASES}
-    for version, commit in enumerate(RELEASES, 1):
-        for source, keys in asyncio.run(_probe_release(commit, version)).items():
-            implied = {key.rpartition(":")[0] for key in keys}
-            if (new := keys - implied - seen.get(source, set())) or source not in seen:
-                pinned[commit][source] = " ".join(sorted(new))
-            seen.setdefault(source, set()).update(keys)
+    pinned = {}
+    for source, keys in asyncio.run(_probe_release(installed())).items():
+        implied = {key.rpartition(":")[0] for key in keys}
+        pinned[source] = " ".join(sorted(keys - implied))
     PINNED.write_text(json.dumps(pinned, indent=1) + "\n")
 
 

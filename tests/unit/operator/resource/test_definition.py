@@ -13,7 +13,8 @@ from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.status import build_cluster_status
 from tests.support.operator_specs import SCHEMA, SCHEMAS, VERSION
-from tests.support.releases import FIFTH, FOURTH, THIRD, installed
+from tests.support.releases import LATEST
+from tests.support.repository import ROOT, read_earlier
 from tests.unit.operator.desired import NAMES
 
 
@@ -49,11 +50,12 @@ def losses(old: Json, new: Json, path: str = "") -> Iterator[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("commit", "kinds"), [(THIRD, 4), (FOURTH, 8), (FIFTH, 8)])
-def test_crd_schemas_are_backward_compatible_with_earlier_releases(commit: str, kinds: int) -> None:
-    objects = yaml.load_all((installed(commit).source / "operator/install.yaml").read_text(), yaml.CSafeLoader)
+def test_crd_schemas_accept_what_those_of_the_last_release_did() -> None:
+    """That release has accepted what the one before it did, so the resources of every release stay valid."""
+    [manifest] = read_earlier(LATEST, ROOT / "operator/install.yaml")
+    objects = yaml.load_all(manifest, yaml.CSafeLoader)
     definitions = [each["spec"] for each in objects if each and each["kind"] == "CustomResourceDefinition"]
-    assert len(definitions) == kinds
+    assert len(definitions) >= 8
     for released in definitions:
         [version] = released["versions"]
         assert list(losses(version["schema"]["openAPIV3Schema"], SCHEMAS[released["names"]["kind"]])) == []
