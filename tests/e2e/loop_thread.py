@@ -3,9 +3,7 @@
 import asyncio
 import threading
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class LoopThread:
@@ -20,7 +18,7 @@ class LoopThread:
         """Start the thread."""
         self._thread.start()
 
-    def run(self, step: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, step: Coroutine[Any, Any, T]) -> T:
         """Return what a coroutine returns.
 
         Raises:

@@ -3,11 +3,9 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from sybline.clock import SystemClock
 
-T = TypeVar("T")
 POLL_S = 0.02
 HANG_S = 120.0  # no test judges speed: whatever takes longer hangs, also on a busy machine
 
@@ -21,7 +19,7 @@ class WaitTimedOut(AssertionError):
     """The condition did not come true in time."""
 
 
-async def wait_until(
+async def wait_until[T](
     condition: Callable[[], Awaitable[T | None]], *, what: str, deadline_s: float = HANG_S, poll_s: float = POLL_S
 ) -> T:
     """Return the first true result of `condition`, asked every `poll_s` seconds.
@@ -39,7 +37,7 @@ async def wait_until(
         await asyncio.sleep(poll_s)
 
 
-async def wait_for(
+async def wait_for[T](
     condition: Callable[[], T | None], *, what: str, deadline_s: float = HANG_S, poll_s: float = POLL_S
 ) -> T:
     """Like `wait_until`, for a condition that needs no waiting itself."""

@@ -95,7 +95,7 @@ async def _run_all(brokers: Mapping[str, Broker], setup: Setup, run_s: float, fl
 
 async def _clusters(
     arguments: argparse.Namespace, setup: Setup, sides: Sequence[str]
-) -> AsyncGenerator[tuple[str, dict[str, Any]], None]:
+) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
     """Yield each protocol with new clusters of all sides, once for each series."""
     python, cores = installing.install_member_python(tell), sorted(os.sched_getaffinity(0))
     installing.install_python_clients(tell)

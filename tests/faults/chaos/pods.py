@@ -13,7 +13,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 import grpc
 
@@ -35,7 +34,6 @@ from tests.support.client import Client, outcome_of
 from tests.support.load import Load
 from tests.support.streams import Stream, stream
 
-T = TypeVar("T")
 PASSWORD = "only for the pods"
 TIMEOUT_S = 5.0  # then a pod tries the next member
 LOGIN_S = 30.0  # logins wait for each other
@@ -84,7 +82,7 @@ class Pod(ABC):
     async def _work(self) -> None:
         """Publish or consume until the load stops."""
 
-    async def _try(self, call: Callable[[Client], Awaitable[T]]) -> tuple[str, T | None]:
+    async def _try[T](self, call: Callable[[Client], Awaitable[T]]) -> tuple[str, T | None]:
         """Return the outcome and the result of a call. After a failure, the next call goes to the next member.
 
         Raises:

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import grpc
 import structlog
@@ -29,14 +29,13 @@ from sybline.service.validation import invalid
 
 log = structlog.get_logger(__name__)
 
-RequestT = TypeVar("RequestT")
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
 _BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
 @dataclass(frozen=True, slots=True)
-class Method(Generic[RequestT]):
+class Method[RequestT]:
     """A unary method, which takes an encoded request and returns an encoded response."""
 
     name: str
@@ -179,7 +178,7 @@ class Dispatcher:
                 receiving.release()
 
 
-def _parse_request(method: Method[RequestT], raw: bytes) -> RequestT:
+def _parse_request[RequestT](method: Method[RequestT], raw: bytes) -> RequestT:
     try:
         return method.parse(raw)
     except DecodeError as error:

@@ -9,7 +9,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -20,8 +20,6 @@ from sybline.conventions.identities import is_jwt
 from sybline.service.call import TOKEN_KEY
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import invalid, too_large
-
-RequestT = TypeVar("RequestT")
 
 
 async def read_request(context: Any, scope: asyncio.Timeout) -> Any:
@@ -48,7 +46,7 @@ def _require_request(request: Any) -> Any:
     return request
 
 
-def parse_request(parse: Callable[[bytes], RequestT], raw: bytes) -> RequestT:
+def parse_request[RequestT](parse: Callable[[bytes], RequestT], raw: bytes) -> RequestT:
     """Return a decoded request.
 
     Raises:

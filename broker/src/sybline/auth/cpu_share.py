@@ -9,12 +9,11 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from sybline.clock import Clock, SystemClock
 from sybline.util.operating_system import IS_LINUX
 
-T = TypeVar("T")
 SHARE: Final = 0.2  # Of one core.
 BURST_S: Final = 1.0  # Of CPU time, which is a few hashes.
 _LOW_PRIORITY: Final = 10  # Added to the niceness.
@@ -28,7 +27,7 @@ class CpuShare:
         self._lock = threading.Lock()
         self._paid_until_s = self._now_s()  # When the share will have covered the work so far.
 
-    def run(self, work: Callable[[], T]) -> T:
+    def run[T](self, work: Callable[[], T]) -> T:
         """Call `work` and return its result. On Linux it runs at low priority once the CPU budget is spent."""
         if IS_LINUX and self._paid_until_s - self._now_s() >= BURST_S / SHARE:
             # Only Linux can renice a single thread, and that cannot get its priority back.

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -29,7 +29,6 @@ from sybline.state_machine.commands import PasswordHash
 from sybline.util.memory_room import MemoryRoom
 from sybline.util.process import release_free_memory
 
-T = TypeVar("T")
 SCHEME: Final = "scrypt"
 # One of the equivalent minimum parameter sets in OWASP's Password Storage Cheat Sheet. It needs 32 MiB per hash,
 # whereas N = 2^17 with p = 1 needs 128 MiB.
@@ -172,7 +171,7 @@ class PasswordHasher:
             _scrypt(password, replace(today, cost_p=missing))
         return digest
 
-    async def _run_in_pool(self, function: Callable[[], T], deadline_s: float) -> T:
+    async def _run_in_pool[T](self, function: Callable[[], T], deadline_s: float) -> T:
         """Run a function in a hashing thread, and return its result."""
         abandoned = threading.Event()
         ends_s = time.monotonic() + min(deadline_s * limits.SHARE_OF_DEADLINE, _ROOM_WAIT_S_MAX)
@@ -188,7 +187,7 @@ class PasswordHasher:
             raise HashingOverloaded("memory for a password check", retry_after_s=_ROOM_WAIT_S_MAX)
         return result
 
-    def _run_with_room(self, function: Callable[[], T], ends_s: float, abandoned: threading.Event) -> T | None:
+    def _run_with_room[T](self, function: Callable[[], T], ends_s: float, abandoned: threading.Event) -> T | None:
         """Call a function that hashes once there is memory for it, or return None."""
         if self._room.spare_bytes() <= 0:  # Below the watermark, nothing else may release what a burst has left.
             release_free_memory()
@@ -205,7 +204,7 @@ class PasswordHasher:
         finally:
             self._room.end_hash()
 
-    def _submit(self, function: Callable[[], T]) -> "Future[T]":
+    def _submit[T](self, function: Callable[[], T]) -> "Future[T]":
         with self._lock:
             if self._in_flight >= limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX:
                 raise HashingOverloaded("pending password hashes")
@@ -218,7 +217,7 @@ class PasswordHasher:
         work.add_done_callback(self._on_work_done)
         return work
 
-    def _on_work_done(self, _work: "Future[T] | None" = None) -> None:
+    def _on_work_done(self, _work: Future[Any] | None = None) -> None:
         """Free a queue slot. This runs in a hashing thread, or in the thread that cancelled the work."""
         with self._lock:
             self._in_flight -= 1

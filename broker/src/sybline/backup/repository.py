@@ -17,7 +17,7 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from sybline import limits
 from sybline.backup import rollbacks
@@ -42,7 +42,6 @@ _ROWS_PER_MANIFEST: Final = 20
 _TIME: Final = r"\d{4}(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3])[0-5]\d[0-5]\dZ"
 _MANIFEST_KEY: Final = re.compile(rf"backups/([0-9a-f]{{16}})/({_TIME}-\d{{1,20}})\.json")
 _CHUNK_KEY: Final = re.compile(r"chunks/([0-9a-f]{16})/[0-9a-f]{64}(?:\.[0-9a-f]{8}\.tmp)?")  # or a killed upload
-T = TypeVar("T")
 Progress = Callable[[int, int], None]  # Takes the bytes done and the total.
 
 
@@ -187,10 +186,7 @@ def _count_rows(read: ManifestRead) -> int:
     return _ROWS_PER_MANIFEST + sum(1 + len(file.chunks) for file in (read.manifest.files if read.manifest else ()))
 
 
-Item = TypeVar("Item")
-
-
-def map_with_prefetch(function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
+def map_with_prefetch[Item, T](function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
     """Map `function` over `items` in threads, in order. At most TRANSFERS_AT_ONCE run ahead, to bound memory."""
     with ThreadPoolExecutor(TRANSFERS_AT_ONCE, "transfer") as pool:
         running: deque[Future[T]] = deque()

@@ -4,13 +4,12 @@ import random
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from sybline.backup.store import ObjectInfo, ObjectStore, StoreUnavailable
 
 _FIRST_DELAY_S: Final = 0.1  # It doubles with each attempt.
 _DELAY_S_MAX: Final = 4.0
-T = TypeVar("T")
 
 
 class RetryingStore(ObjectStore):
@@ -43,7 +42,7 @@ class RetryingStore(ObjectStore):
     def lists_only_folders(self) -> bool:
         return self._store.lists_only_folders()
 
-    def _retry(self, kind: str, request: Callable[[], T]) -> T:
+    def _retry[T](self, kind: str, request: Callable[[], T]) -> T:
         ends_s, delay_s = None, _FIRST_DELAY_S
         while True:
             try:

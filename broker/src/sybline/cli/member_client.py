@@ -119,7 +119,7 @@ class MemberClient:
         Raises:
             CallFailed: the call was rejected, or no response arrived in time.
         """
-        more = ((IDEMPOTENCY_KEY, key),) if key else ()
+        more: tuple[tuple[str, str], ...] = ((IDEMPOTENCY_KEY, key),) if key else ()
         if method in ("GetMessages", "Messaging.FetchMessages"):
             more = (*more, REPEATED)
         warnings = await self._managed_objects(vhost).warnings_for(request)

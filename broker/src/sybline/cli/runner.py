@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from sybline.cli.arguments import UsageError, add_command, seconds
 from sybline.cli.connection import load_access
@@ -90,7 +90,6 @@ def _print_error(text: object, status: int) -> int:
 
 _TIMEOUT_S: Final = 30.0
 
-T = TypeVar("T")
 Work = Callable[["MemberClient", argparse.Namespace], Awaitable[CommandResult]]
 # Describes what a command would destroy, before its question. None means that there is nothing to confirm.
 Preview = Callable[["MemberClient", argparse.Namespace], Awaitable[str | None]]
@@ -175,7 +174,7 @@ def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
     )
 
 
-async def _run_with_client(
+async def _run_with_client[T](
     arguments: argparse.Namespace, access: Access, work: Callable[["MemberClient", argparse.Namespace], Awaitable[T]]
 ) -> T:
     from sybline.cli.member_client import connected

@@ -9,11 +9,10 @@ import contextlib
 import signal
 import threading
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 # Ctrl-C, `kill`, a closed terminal.
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-T = TypeVar("T")
 
 
 class StoppedBySignal(Exception):
@@ -24,7 +23,7 @@ class StoppedBySignal(Exception):
         self.status = 128 + number  # as a shell reports a program that the signal killed
 
 
-def run_until_stopped(work: Coroutine[Any, Any, T], *, end_early: Callable[[], bool | None] = lambda: False) -> T:
+def run_until_stopped[T](work: Coroutine[Any, Any, T], *, end_early: Callable[[], bool | None] = lambda: False) -> T:
     """Run a coroutine in a new event loop and return its result.
 
     `end_early` is called when a signal arrives. If it returns true, the work is left to finish, and is not cancelled.
@@ -35,7 +34,7 @@ def run_until_stopped(work: Coroutine[Any, Any, T], *, end_early: Callable[[], b
     return asyncio.run(_run(work, end_early))
 
 
-async def _run(work: Coroutine[Any, Any, T], end_early: Callable[[], bool | None]) -> T:
+async def _run[T](work: Coroutine[Any, Any, T], end_early: Callable[[], bool | None]) -> T:
     received: list[signal.Signals] = []
     task = asyncio.ensure_future(work)
 
@@ -75,7 +74,7 @@ def _signals_to_handle() -> Iterator[signal.Signals]:
         yield from (number for number in SIGNALS if signal.getsignal(number) is not signal.SIG_IGN)
 
 
-async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
+async def run_shielded[T](work: Coroutine[Any, Any, T]) -> T:
     """Shield a coroutine from cancellation, and let the cancellation take effect after it has finished.
 
     The coroutine needs its own timeout, because the caller cannot cancel it.

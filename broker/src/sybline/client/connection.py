@@ -5,7 +5,7 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import grpc
 
@@ -31,7 +31,6 @@ from sybline.client.vhosts import ConfirmedVhosts, vhost_metadata
 from sybline.errors import name_alarm_limit
 from sybline.v1 import accounts_pb2, mq_pb2
 
-T = TypeVar("T")
 IsRetried = Callable[[grpc.aio.AioRpcError], bool]
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
@@ -310,7 +309,7 @@ class Connection(LoopBound):
             return _Deadline(now_s + self._timeout_s, math.inf)
         return _Deadline(now_s + timeout_s, now_s + (timeout_s or math.inf))
 
-    async def _retry(self, work: Callable[[], Awaitable[T]], deadline: _Deadline) -> T:
+    async def _retry[T](self, work: Callable[[], Awaitable[T]], deadline: _Deadline) -> T:
         """Retry work that fails with gRPC errors, with backoff, until it succeeds.
 
         Raises:
@@ -321,7 +320,9 @@ class Connection(LoopBound):
         except grpc.aio.AioRpcError as error:
             raise self._timeout_error(error) from error
 
-    async def retry_with_failover(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
+    async def retry_with_failover[T](
+        self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float
+    ) -> T:
         """Call `ask`, and retry on the next member while `is_retried(error)` is true.
 
         Unlike `call`, this does not log in: the web console uses it with the sessions of its own users.
@@ -342,7 +343,7 @@ class Connection(LoopBound):
         retry_until_s = min(ends_s, self.loop().time() + self._timeout_s)
         return await self._retry_while(attempt, is_retried, _Deadline(retry_until_s, ends_s))
 
-    async def _retry_while(self, work: Callable[[], Awaitable[T]], is_retried: IsRetried, deadline: _Deadline) -> T:
+    async def _retry_while[T](self, work: Callable[[], Awaitable[T]], is_retried: IsRetried, deadline: _Deadline) -> T:
         members, (until_s, ends_s) = len(self.members.addresses), deadline
         return await retry_while(
             work, grpc.aio.AioRpcError, is_retried, until_s=until_s, members=members, ends_s=ends_s

@@ -95,11 +95,10 @@ async def update_queue(call: _Call, name: str, options: QueueOptions) -> queues_
     Raises:
         InvalidOption: a limit has no meaning for this queue.
     """
-    queue: queues_pb2.Queue
     if options.non_limit_options():
         change = queues_pb2.ConfigureQueueRequest(name=name, options=options.specified())
-        queue = (await call("Queues.ConfigureQueue", change)).queue
-        return queue
+        changed: queues_pb2.Queue = (await call("Queues.ConfigureQueue", change)).queue
+        return changed
     queue = (await call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name))).queue
     if queue.dead_letters_of:
         check_dead_letter_queue(options)
@@ -112,15 +111,15 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
     UpdateQueue replaces all limits, so the unchanged ones are sent too.
     """
     merged = options.with_defaults(QueueOptions.from_queue(queue))
-    changed: queues_pb2.Queue
+    response: queues_pb2.ConfigureQueueResponse | queues_pb2.UpdateQueueResponse
     if merged.has_zero_length_limit:
-        changed = (await call("Queues.ConfigureQueue", build_zero_max_messages_request(queue.name, merged))).queue
+        response = await call("Queues.ConfigureQueue", build_zero_max_messages_request(queue.name, merged))
     else:
         request = queues_pb2.UpdateQueueRequest(
             name=queue.name, limits=merged.to_limits(), explicit=[*options.limits()]
         )
-        changed = (await call("Queues.UpdateQueue", request)).queue
-    return changed
+        response = await call("Queues.UpdateQueue", request)
+    return response.queue
 
 
 def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:

@@ -17,11 +17,10 @@ from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from queue import Empty
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from sybline.client.status import log
 
-T = TypeVar("T")
 _POLL_S: Final = (0.000_2, 0.02)  # under eventlet: the first pause of a wait, and the longest
 _RECORDS_MAX: Final = 1_000
 _POLLIN, _POLLOUT = 1, 4  # eventlet removes them from `select`
@@ -46,7 +45,7 @@ def start_native_thread(function: Callable[[], object]) -> None:
     _get_unpatched("_thread", "start_new_thread")(function, ())
 
 
-class GreenQueue(Generic[T]):
+class GreenQueue[T]:
     """Like `SimpleQueue`, but a native thread may `put`, and a blocked `get` yields to other greenlets."""
 
     def __init__(self) -> None:

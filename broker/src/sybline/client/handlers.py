@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from sybline.client.connection import Connection
 from sybline.client.errors import BrokerError
@@ -25,9 +25,6 @@ class _Ackable(Protocol):
     def ack(self) -> object: ...
     def nack(self, *, delay: float = ..., error: str = ...) -> object: ...
     def _describe_exception(self, error: BaseException) -> str: ...
-
-
-M = TypeVar("M", bound=_Ackable)
 
 
 def check_handlers(handle: object, on_error: object, *, is_async: bool) -> None:
@@ -78,7 +75,7 @@ class Backoff:
         return 0.0 if self._queue_has_backoff else retry_delay_s(failures)
 
 
-def handle_blocking(
+def handle_blocking[M: _Ackable](
     message: M,
     handle: Callable[[M], object],
     on_error: Callable[[M, Exception], object] | None,

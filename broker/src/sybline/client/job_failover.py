@@ -6,12 +6,11 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from time import monotonic, sleep
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from sybline.errors import name_alarm_limit
 from sybline.util.durations import to_seconds
 
-T = TypeVar("T")
 SENDER_SILENCE_S: Final = 6.0  # Behind a proxy, two connects of 4 s may reach the same member after this.
 WORKER_SILENCE_S: Final = 15.0  # Unless it can resume. By then the sessions of a hung member have ended.
 REPEATED_SILENCE_S: Final = 1.0  # For a member that another connection of this process has just left.
@@ -87,7 +86,7 @@ def left_at_s(address: str) -> float:
     return _left_at_s.get(address, -math.inf)
 
 
-def connect_to_any(
+def connect_to_any[T](
     send: Send, addresses: Sequence[str], connect: Callable[[int, float], T], errors: tuple[type[Exception], ...]
 ) -> T:
     """Connect to the first member that responds, or raise the last error.
@@ -105,7 +104,7 @@ def connect_to_any(
     return _try_each(send, addresses, connect, errors)
 
 
-def _try_each(
+def _try_each[T](
     send: Send, addresses: Sequence[str], connect: Callable[[int, float], T], errors: tuple[type[Exception], ...]
 ) -> T:
     waiting = deque(sorted(range(len(addresses)), key=lambda at: left_at_s(addresses[at])))

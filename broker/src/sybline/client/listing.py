@@ -1,17 +1,16 @@
 """Fetches all pages of a paginated list RPC."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
 # Calls a method of the API, named `Service.Method`, with a request. Methods of Admin have no service before the name.
 Calling: TypeAlias = Callable[[str, Any], Awaitable[Any]]
-M = TypeVar("M", bound=Message)
 _PAGE: Final = 1_000  # The members' limit.
 
 
-async def list_all(call: Calling, method: str, request: Any, found: M) -> M:
+async def list_all[M: Message](call: Calling, method: str, request: Any, found: M) -> M:
     """Call a paginated list RPC until its last page, merge the pages into `found`, and return it."""
     request.page_size = _PAGE
     while True:

@@ -8,20 +8,18 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from sybline.client import forks, green
 from sybline.client.errors import ClosedError
 
-P = ParamSpec("P")
-T = TypeVar("T")
 _STOP_S: Final = 10.0
 WAKE_S: Final = 1.0  # a Ctrl-C that comes just before Python begins to wait has no effect until the wait ends
 # `run` calls this before each of its waits. It returns the seconds until its next call, or raises to cancel the work.
 supervisor: Final[ContextVar[Callable[[], float] | None]] = ContextVar("supervisor", default=None)
 
 
-class ThreadQueue(Protocol[T]):
+class ThreadQueue[T](Protocol):
     """A thread-safe queue that passes results from the event loop's thread to blocking callers."""
 
     def put(self, item: T, /) -> None: ...
@@ -34,7 +32,7 @@ def new_thread_queue() -> ThreadQueue[Any]:
     return green.GreenQueue() if green.patching_library() else queue.SimpleQueue()
 
 
-class _CrossThreadTask(Generic[T]):
+class _CrossThreadTask[T]:
     """A coroutine that the loop's thread creates and runs for another thread."""
 
     def __init__(
@@ -94,7 +92,7 @@ class LoopThread:
             self._loop.close()
             self._ended.put(None)
 
-    def run(self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
+    def run[**P, T](self, function: Callable[P, Coroutine[Any, Any, T]], *values: P.args, **options: P.kwargs) -> T:
         """Run a coroutine, and return its result. An interrupt, such as Ctrl-C, cancels it.
 
         The coroutine is created in the loop's thread, and its result comes back through a queue. A KeyboardInterrupt at

@@ -41,7 +41,7 @@ class Confirmation:
     _message: "Message"
     _timeout: float | None
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return self._message._wait_until_stored(self._timeout).__await__()
 
 

@@ -4,10 +4,8 @@ import asyncio
 import math
 import random
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
-T = TypeVar("T")
-E = TypeVar("E", bound=Exception)
 PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 
 # The cluster could not serve the call and did nothing. This usually lasts for seconds, as an election does.
@@ -64,7 +62,7 @@ class Failure(NamedTuple):
         return self.is_transient and not self.text.startswith(NOT_CONNECTED)
 
 
-async def retry_while(
+async def retry_while[T, E: Exception](
     work: Callable[[], Awaitable[T]],
     errors: type[E],
     is_retried: Callable[[E], bool],

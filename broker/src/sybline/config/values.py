@@ -20,7 +20,7 @@ from sybline.util.text import trim
 
 LIVE: Final = "live"  # Marks a setting that is reloaded while the member runs.
 COMMON: Final = "common"  # Marks a cluster-wide setting (ADR-0012).
-Value = TypeVar("Value")
+Value = TypeVar("Value")  # A `type` statement would hide the marks below from the metadata of a pydantic field.
 Live: TypeAlias = Annotated[Value, LIVE]
 Common: TypeAlias = Annotated[Value, LIVE, COMMON]
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc
 
@@ -12,7 +12,6 @@ from sybline.console.gateway import CALL_S, UserSession
 from sybline.console.history import ShownQueue
 from sybline.v1 import queues_pb2 as pb
 
-_T = TypeVar("_T")
 _BUSIEST_MAX: Final = 20
 _HIDDEN: Final = (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED)
 
@@ -72,7 +71,7 @@ async def _get_queue(session: UserSession, name: str, *, with_consumers: bool = 
     return queue
 
 
-async def _unless_hidden(call: Awaitable[_T], otherwise: _T) -> _T:
+async def _unless_hidden[T](call: Awaitable[T], otherwise: T) -> T:
     try:
         return await call
     except grpc.aio.AioRpcError as error:

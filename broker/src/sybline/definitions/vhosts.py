@@ -118,8 +118,8 @@ def plan_policy_deletion(section: str, name: str) -> Change:
 
 def build_policy(section: str, name: str, entry: Definition) -> pb.Policy:
     """Convert the entry of a policy to its protobuf message."""
-    fields = {"name": name, "operator": section == "operator_policies", "definition": policy_definition_json(entry)}
-    return pb.Policy(**entry | fields)
+    fields: Definition = entry | {"definition": policy_definition_json(entry)}
+    return pb.Policy(name=name, operator=section == "operator_policies", **fields)
 
 
 def compile_stored_policy(policy: pb.Policy) -> CompiledPolicy:

@@ -8,7 +8,7 @@ entries do not all fit, they get maps, through which single messages are read (A
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.delivery.consumer import LEASE_MS
@@ -30,7 +30,6 @@ from sybline.util.ranges import subranges_not_in_set
 DISK_S: Final = LEASE_MS / 1000  # A consumer's timeout for reading the bodies of a lease; then they are requeued.
 REPAIR_S: Final = 5.0  # How long a call waits for the repair of a body. Its client then tries another member.
 REPAIR_POLL_S: Final = 0.1
-_T = TypeVar("_T")
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 _DELIVERIES_AHEAD: Final = 1_000  # How many deliveries one disk read-ahead covers.
 _RUNS_PER_TURN: Final = 5_000  # Decoding this many runs takes up to 10 ms, after which the event loop gets a turn.
@@ -95,7 +94,7 @@ class BodyReader:
         *,
         within_s: float,
         repair_s: float = REPAIR_S,
-    ) -> AsyncGenerator[Rows, None]:
+    ) -> AsyncGenerator[Rows]:
         """Read the leased messages that still exist, and yield them in batches of about RESPONSE_BYTES.
 
         With `memory`, a large read first reserves memory. Without it, the caller must bound the memory use.
@@ -278,7 +277,7 @@ class _DiskTimeout:
     def __init__(self, within_s: float) -> None:
         self._left_s = within_s
 
-    async def wait(self, reading: Awaitable[_T]) -> _T:
+    async def wait[T](self, reading: Awaitable[T]) -> T:
         now_s = asyncio.get_running_loop().time
         began_s = now_s()
         try:

@@ -8,7 +8,7 @@ and responds with an empty note.
 
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import DecodeError, Struct, msgpack
 
@@ -22,7 +22,6 @@ _REPORT: Final = b"C"
 _QUERY: Final = b"L"
 _COUNT: Final = b"N"
 _COUNT_ALL: Final = b"M"
-_T = TypeVar("_T")
 _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind and the header of the list.
 
 
@@ -99,9 +98,9 @@ def decode_query_response(note: bytes) -> list[ConsumerInfo]:
     return _consumers.decode(note) if note else []
 
 
-def encode_batches(items: Iterable[_T]) -> Iterator[bytes]:
+def encode_batches[T](items: Iterable[T]) -> Iterator[bytes]:
     """Split the items into MessagePack-encoded lists that each fit into one note."""
-    batch: list[_T] = []
+    batch: list[T] = []
     size = 0
     for item in items:
         own_size = len(msgpack.encode(item))

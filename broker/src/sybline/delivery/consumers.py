@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
 
 from sybline import limits
@@ -42,7 +42,6 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import Done, Leased, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey
 
-_C = TypeVar("_C", bound=Consumer)
 RENEW_S: Final = 4.0
 
 
@@ -178,7 +177,9 @@ class Consumers:
         self._suspended.pop(holder.consumer, None)  # Such an attempt has failed.
         return self._register_consumer(ConsumerIdentity(queue, login, holder, False, is_poller=True), on_change)
 
-    def open_reader(self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., _C]) -> _C:
+    def open_reader[C: Consumer](
+        self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., C]
+    ) -> C:
         """Open a stream reader, which `build` creates from a consumer's arguments. The caller must `close` it."""
         identity = ConsumerIdentity(queue, login, self._new_caller(login.principal), False)
         reader = build(self._multiplexer, self._machine, self._clock, identity, on_change)

@@ -10,7 +10,7 @@ import asyncio
 import sys
 from collections import OrderedDict
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.errors import Overloaded
@@ -21,7 +21,6 @@ from sybline.util.memory_budget import MemoryBudget
 from sybline.util.memory_room import MemoryRoom
 
 LARGE_BYTES: Final = limits.LARGE_ANSWER_BYTES  # Smaller requests and responses are not counted.
-_Key = TypeVar("_Key")
 
 
 class MemoryHolder(NamedTuple):
@@ -184,7 +183,7 @@ class ByteSemaphore:
             del self._waiters[session.vhost]
 
 
-def _adjust_count(counts: dict[_Key, int], key: _Key, change: int) -> None:
+def _adjust_count[Key](counts: dict[Key, int], key: Key, change: int) -> None:
     if count := counts.pop(key, 0) + change:
         counts[key] = count
 

@@ -1,7 +1,7 @@
 """Reads the JSON body of a request, with a size limit and a timeout. As in RabbitMQ, unknown fields are ignored."""
 
 import asyncio
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgspec
 from starlette.requests import ClientDisconnect
@@ -14,7 +14,6 @@ from sybline.service.errors import TrustedText, escape
 
 BODY_BYTES_MAX: Final = 128 * 1024
 _BODY_S_MAX: Final = 30.0
-_B = TypeVar("_B")
 Table: TypeAlias = dict[str, Any] | tuple[()] | None  # Erlang writes an empty one as a list, and Go as null.
 Tags: TypeAlias = list[str] | str | None  # A text has commas between them.
 
@@ -31,7 +30,7 @@ class DeclarationBody(msgspec.Struct, kw_only=True):
         return read_table(self.arguments, "arguments")
 
 
-async def read_body(request: ManagementRequest, kind: type[_B], bytes_max: int = BODY_BYTES_MAX) -> _B:
+async def read_body[B](request: ManagementRequest, kind: type[B], bytes_max: int = BODY_BYTES_MAX) -> B:
     """Read the JSON body and decode it as `kind`. An empty body counts as {}.
 
     Raises:
@@ -50,7 +49,7 @@ async def read_body(request: ManagementRequest, kind: type[_B], bytes_max: int =
     return decode(body or b"{}", kind, "the body")
 
 
-def decode(text: bytes | bytearray | msgspec.Raw, kind: type[_B], what: str) -> _B:
+def decode[B](text: bytes | bytearray | msgspec.Raw, kind: type[B], what: str) -> B:
     """Decode JSON as `kind`. As in RabbitMQ, booleans and numbers may be given as strings."""
     try:
         return msgspec.json.decode(text, type=kind, strict=False)

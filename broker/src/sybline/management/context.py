@@ -5,7 +5,7 @@ import copy
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from starlette.requests import Request
@@ -25,7 +25,6 @@ from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey
 
 Json: TypeAlias = dict[str, Any]
-T = TypeVar("T")
 _BATCH_ITEMS: Final = 100  # The most costly items, queues, take a few milliseconds for this many.
 _PAIRED_ITEMS: Final = 5_000
 
@@ -54,7 +53,7 @@ class ManagementContext:
     changing_vhosts: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
-    async def batches(self, items: Iterable[T], size: int = _BATCH_ITEMS) -> AsyncIterator[list[T]]:
+    async def batches[T](self, items: Iterable[T], size: int = _BATCH_ITEMS) -> AsyncIterator[list[T]]:
         """Yield items in batches, at most one per event loop iteration across all requests.
 
         The state may change between two batches.
@@ -179,7 +178,7 @@ class ManagementRequest:
         """Check a permission locally, and catch up with the leader only before denying it."""
         await self.context.services.gate.authorize(self.call, action)
 
-    async def filter_in_batches(
+    async def filter_in_batches[T](
         self, items: Iterable[T], is_wanted: Callable[[T], object], size: int = _BATCH_ITEMS
     ) -> list[T]:
         """Return the wanted items, without blocking the loop. `is_wanted` may check the user's permissions."""
@@ -196,10 +195,10 @@ class ManagementRequest:
             raise no_session()
 
 
-Scoped: TypeAlias = tuple[ManagementRequest, T]  # An item of a list, with its virtual host.
+type Scoped[T] = tuple[ManagementRequest, T]  # An item of a list, with its virtual host.
 
 
-async def collect_from_vhosts(
+async def collect_from_vhosts[T](
     scopes: Iterable[ManagementRequest], find: Callable[[ManagementRequest], Awaitable[Iterable[T]]]
 ) -> list[Scoped[T]]:
     """Call `find` for each virtual host, and return its items as (scoped request, item) pairs."""

@@ -7,7 +7,7 @@ neither blocks the event loop nor stays in memory.
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import json
 from starlette.responses import Response, StreamingResponse
@@ -17,7 +17,6 @@ from sybline.management.errors import ManagementError
 from sybline.service.errors import TrustedText
 from sybline.state_machine.patterns.matcher import compile_pattern
 
-K = TypeVar("K")
 _JSON: Final = "application/json"
 _HEADERS: Final = {"cache-control": "no-cache"}
 _PAGE_SIZE_DEFAULT: Final = 100
@@ -56,7 +55,7 @@ def respond_with_sections(request: ManagementRequest, head: Json, lists: Mapping
     return StreamingResponse(encode(), 200, _HEADERS, _JSON)
 
 
-async def respond_with_list(
+async def respond_with_list[K](
     request: ManagementRequest,
     keys: Sequence[K],
     show: Callable[[K], Json | None],
@@ -84,7 +83,7 @@ async def respond_with_list(
     return StreamingResponse(_encode_list_in_chunks(request, keys, show, opening, closing), 200, _HEADERS, _JSON)
 
 
-async def _encode_list_in_chunks(
+async def _encode_list_in_chunks[K](
     request: ManagementRequest, keys: Iterable[K], show: Callable[[K], Json | None], opening: bytes, closing: bytes
 ) -> AsyncIterator[bytes]:
     columns, separator = _read_columns(request), b""
@@ -107,7 +106,7 @@ def _select_columns(shown: Json, columns: set[str]) -> Json:
 
 
 # --- order ---
-async def _sort(request: ManagementRequest, keys: Sequence[K], show: Callable[[K], Json | None]) -> Sequence[K]:
+async def _sort[K](request: ManagementRequest, keys: Sequence[K], show: Callable[[K], Json | None]) -> Sequence[K]:
     if column := request.query.get("sort"):
         path = column.split(".", 3)
         ranked: list[tuple[tuple[int, Any], K]] = []

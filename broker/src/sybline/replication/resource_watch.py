@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -38,7 +38,6 @@ WAITS_MAX: Final = 10
 BURST_BYTES: Final = 128 * limits.MIB
 # A full garbage collection stops the loop. The next one waits for this multiple of its CPU time.
 COLLECTION_PAUSE_FACTOR: Final = 50
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +84,7 @@ def measure(directory: Path, with_mapped_files: bool = True) -> ResourceMeasurem
     )
 
 
-def _try_measure(resource: str, question: Callable[[], T], errors: dict[str, str]) -> T | None:
+def _try_measure[T](resource: str, question: Callable[[], T], errors: dict[str, str]) -> T | None:
     try:
         return question()
     except OSError as error:

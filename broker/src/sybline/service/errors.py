@@ -7,12 +7,11 @@ strings enter a text only through `quote`. This module does not depend on gRPC.
 
 import unicodedata
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from sybline import limits
 from sybline.util.text import cut_to_bytes
 
-ErrorT = TypeVar("ErrorT", bound=Exception)
 NO_SESSION_TEXT: Final = "no valid auth token provided"
 NO_LEADER_TEXT: Final = "cannot communicate with non-leader nodes"
 RESERVED_TEXTS: Final = (
@@ -64,7 +63,7 @@ def call_error(
     return error
 
 
-def strip_traceback(error: ErrorT) -> ErrorT:
+def strip_traceback[ErrorT: Exception](error: ErrorT) -> ErrorT:
     """Strip the traceback and cause from an error, because their frames keep the possibly large request alive.
 
     Frames refer to tasks, and a task refers to the error that ended it. That cycle would stay in memory until the

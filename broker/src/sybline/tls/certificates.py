@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -19,7 +19,6 @@ from cryptography.x509.oid import PublicKeyAlgorithmOID
 
 from sybline.tls.files import TlsFileError
 
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _RSA_BITS_MIN: Final = 2048
 _BEGIN, _END = b"-----BEGIN ", b"-----END "
@@ -122,7 +121,9 @@ def check_is_ca(certificate: x509.Certificate, path: Path) -> None:
         raise TlsFileError(f"{path}: the certificate is not a CA certificate, so it may not sign others")
 
 
-def _find_extension(certificate: x509.Certificate, kind: type[_Extension], path: Path) -> _Extension | None:
+def _find_extension[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension], path: Path
+) -> Extension | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:

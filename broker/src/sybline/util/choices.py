@@ -1,9 +1,6 @@
 """Parses enumerations: `drop_oldest`, `drop-oldest`, `DROP_OLDEST` and `dropOldest` are the same word."""
 
 from collections.abc import Iterable
-from typing import TypeVar
-
-_Value = TypeVar("_Value")
 
 
 def normalize_word(word: str) -> str:
@@ -11,7 +8,7 @@ def normalize_word(word: str) -> str:
     return word.strip().lower().replace("-", "").replace("_", "")
 
 
-def to_choice(value: _Value, choices: Iterable[str]) -> _Value | str:
+def to_choice[Value](value: Value, choices: Iterable[str]) -> Value | str:
     """Return the choice that matches a string, ignoring case and separators, or else the value unchanged."""
     if not isinstance(value, str):
         return value

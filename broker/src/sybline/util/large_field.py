@@ -1,43 +1,42 @@
 """Encodes and decodes the one large field of a message, whose bytes protobuf would copy three times."""
 
 from collections.abc import Iterable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
 
 from sybline.util.binary import encode_varint, read_varint
 
-_M = TypeVar("_M", bound=Message)
 _BYTES_MIN: Final = 16 * 1024  # Copying a smaller message is faster than searching it for the field.
 _FIELDS_MAX: Final = 64  # The search gives up after this many fields.
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5  # protobuf's wire types
 _FIXED_BYTES: Final = {_FIXED64: 8, _FIXED32: 4}
 
 
-class DecodedMessage(NamedTuple, Generic[_M]):
+class DecodedMessage[M: Message](NamedTuple):
     """A decoded protobuf message. Read its large field from `data[start:end]`, as `message` may omit it."""
 
-    message: _M
+    message: M
     data: bytes
     start: int
     end: int
 
 
-class LargeField(Generic[_M]):
+class LargeField[M: Message]:
     """A protobuf `bytes` field that is encoded and decoded separately, to avoid copies."""
 
-    def __init__(self, kind: type[_M], name: str) -> None:
+    def __init__(self, kind: type[M], name: str) -> None:
         self._kind = kind
         self._name = name
         self._number = kind.DESCRIPTOR.fields_by_name[name].number
         self._tag = encode_varint(self._number << 3 | _DELIMITED)
 
-    def encode(self, message: _M, parts: Iterable[bytes | memoryview], size: int) -> bytes:
+    def encode(self, message: M, parts: Iterable[bytes | memoryview], size: int) -> bytes:
         """Serialize `message`, whose large field is unset, and append `parts` (`size` bytes in all) as that field."""
         head = self._tag + encode_varint(size) if size else b""
         return b"".join([message.SerializeToString(), head, *parts])
 
-    def decode(self, data: bytes) -> DecodedMessage[_M]:
+    def decode(self, data: bytes) -> DecodedMessage[M]:
         """Parse a message and locate its large field, without copying that field where possible.
 
         Raises:

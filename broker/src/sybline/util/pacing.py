@@ -3,9 +3,8 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 _SLICE_S: Final = 0.005
 
 
@@ -15,7 +14,7 @@ class Pacer:
     def __init__(self) -> None:
         self._until_s = time.monotonic() + _SLICE_S
 
-    async def each(self, items: Iterable[T]) -> AsyncIterator[T]:
+    async def each[T](self, items: Iterable[T]) -> AsyncIterator[T]:
         """Yield the items, and let other tasks run in between."""
         for item in items:
             yield item

@@ -5,17 +5,13 @@ Secret. `reload_if_changed` runs in a thread, one call at a time. Any thread may
 """
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-Content = TypeVar("Content")
-Made = TypeVar("Made")
 
 
 class InvalidContentError(Exception):
     """The watched files are unreadable or invalid. The error message names the file and the reason."""
 
 
-class WatchedFiles(Generic[Content, Made]):
+class WatchedFiles[Content, Made]:
     """Builds an object from the content of files, and rebuilds it when they change.
 
     Call `load` or `set_current` before anything else.

@@ -5,7 +5,7 @@ import functools
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc
 from google.protobuf.message import Message
@@ -17,7 +17,6 @@ from sybline.client.errors import AuthenticationError, BrokerError, from_rpc, re
 from sybline.client.listing import list_all
 from sybline_operator import limits
 
-M = TypeVar("M", bound=Message)
 _start_loop: Final = functools.cache(LoopThread)
 _starting: Final = threading.Lock()
 
@@ -73,7 +72,7 @@ class BrokerSession:
             )
         )
 
-    def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
+    def list_all[M: Message](self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
         """Call a paginated list RPC, and return all pages merged into one response."""
         listed: M = self._loop.run(
             list_all, functools.partial(self._connection.call, vhost=vhost), method, request, found

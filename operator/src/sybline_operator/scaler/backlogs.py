@@ -11,7 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from grpc import StatusCode
 
@@ -25,8 +25,6 @@ from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Broker, Brokers, Rejected
 from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, Resource
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -69,7 +67,7 @@ class BacklogReader:
         for key in self._clusters:
             self._brokers.close(key)
 
-    async def _in_thread(self, function: Callable[..., T], *values: Any) -> T:
+    async def _in_thread[T](self, function: Callable[..., T], *values: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *values)
 
     def _close_idle_sessions(self) -> None:

@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import structlog
 from google.protobuf.message import Message
@@ -24,7 +24,6 @@ from sybline_operator.tls.material import key_material_from_secret_data
 from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable, NotReady, Reason
 
 log = structlog.get_logger(__name__)
-M = TypeVar("M", bound=Message)
 _REASONS: Final = {
     **dict.fromkeys(
         ("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED", "IDENTITY_BOUND"), Reason.CONFLICT
@@ -72,7 +71,7 @@ class Broker:
         with self._translate_errors():
             return self._session.call(method, request, vhost=vhost, timeout_s=timeout_s)
 
-    def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
+    def list_all[M: Message](self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
         """Return all pages of a list RPC merged into one response. Raises the same errors as `call`."""
         with self._translate_errors():
             return self._session.list_all(method, request, found, vhost=vhost)

@@ -4,7 +4,7 @@ A new exchange type, argument or property is one more entry here.
 """
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import strategies as st
 
@@ -12,11 +12,10 @@ from tests.interop.amqp_suites.brokers import GUEST
 from tests.interop.amqp_suites.differential.client import DIRECT_REPLY_TO
 from tests.interop.amqp_suites.sequences.steps import CHANNELS, GENERATED
 
-T = TypeVar("T")
 HOUR_MS = 3_600_000  # Nothing expires during a sequence, unless its TTL is 0.
 
 
-def mostly(usual: Sequence[T], odd: Sequence[T], one_in: int = 12) -> st.SearchStrategy[T]:
+def mostly[T](usual: Sequence[T], odd: Sequence[T], one_in: int = 12) -> st.SearchStrategy[T]:
     """Return a strategy that takes an odd value about once in so many draws."""
     return st.sampled_from([*usual] * max(1, (one_in - 1) * len(odd) // len(usual)) + [*odd])
 

@@ -2,14 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from sybline import limits
 from sybline.state_machine.commands import AnyCommand, RenewAll, RenewSubscriptions
 from tests.support.amqp import Amqp, Channel, Method
 from tests.support.waiting import wait_for
 
-C = TypeVar("C")
 # A failed attempt takes a message out of the queue. A lost consumer does that only with a dead-letter exchange (N-3).
 ONE_ATTEMPT = {"x-delivery-limit": 0, "x-dead-letter-exchange": "amq.fanout"}
 _STEP_S = limits.SUBSCRIPTION_MS / 1000 - 1  # Longer steps of the clock would end the member's connections.
@@ -25,7 +24,7 @@ def counts(member: Amqp, queue: str = "q") -> tuple[int, int] | None:
     return None if found is None else (found.ready, found.leased)
 
 
-def proposed(member: Amqp, kind: type[C]) -> list[C]:
+def proposed[C](member: Amqp, kind: type[C]) -> list[C]:
     return [each for each in member.api.log.proposed if isinstance(each, kind)]
 
 

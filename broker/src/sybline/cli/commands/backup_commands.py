@@ -145,9 +145,7 @@ def _protected(repository: Repository, choose: Callable[[], Manifest | None]) ->
         yield manifest
 
 
-def _read_backups_to_verify(
-    repository: Repository, arguments: Namespace
-) -> Generator[tuple[str, str, ManifestRead], None, None]:
+def _read_backups_to_verify(repository: Repository, arguments: Namespace) -> Generator[tuple[str, str, ManifestRead]]:
     """Yield the cluster UID, id and manifest of each backup. Pruning spares it until the next one is asked for."""
     source, where = arguments.source_cluster, repository.store.location
     if arguments.backup != "all":

@@ -4,7 +4,7 @@ import argparse
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, choice_kwargs, require_utf8
 from sybline.cli.commands.filter_flags import TIME_FORMS, parse_time_ms
@@ -17,7 +17,6 @@ from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
-_T = TypeVar("_T")
 _AT_ONCE: Final = 16
 _NOTES_SHOWN: Final = 5
 _TEXTS: Final = {
@@ -57,9 +56,9 @@ def parse_queue_name(text: str) -> str:
     return text.strip()
 
 
-async def map_concurrently(work: Callable[[pb.Queue], Awaitable[_T]], queues: Sequence[pb.Queue]) -> list[_T]:
+async def map_concurrently[T](work: Callable[[pb.Queue], Awaitable[T]], queues: Sequence[pb.Queue]) -> list[T]:
     """Return the result of `work` for each queue."""
-    results: list[_T] = []
+    results: list[T] = []
     for at in range(0, len(queues), _AT_ONCE):
         results += await asyncio.gather(*map(work, queues[at : at + _AT_ONCE]))
     return results

@@ -7,7 +7,7 @@ or omission quotes the value of a parameter, because shovels and federation have
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -204,7 +204,6 @@ _SCOPED: Final[dict[str, type[_InVhost]]] = {
     "topic_permissions": RabbitTopicPermission,
     "parameters": _Parameter,
 }
-_Entry = TypeVar("_Entry", bound=msgspec.Struct)
 
 
 def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
@@ -347,7 +346,7 @@ class ExportReader:
         else:
             vhost.omissions.append(_omit_parameter(entry))
 
-    def _read_section(self, section: str, kind: type[_Entry]) -> Iterator[_Entry]:
+    def _read_section[Entry: msgspec.Struct](self, section: str, kind: type[Entry]) -> Iterator[Entry]:
         self._read_keys.add(section)
         entries, unknown = self._root.get(section, []), dict[str, None]()
         if not isinstance(entries, list):
@@ -359,7 +358,7 @@ class ExportReader:
                 unknown |= dict.fromkeys(key for key in entry if key not in kind.__struct_encode_fields__)
         self._omissions |= dict.fromkeys(Omission(f"field {key} in {section}", _UNKNOWN) for key in unknown)
 
-    def _convert(self, entry: Any, kind: type[_Entry], path: tuple[str | int, ...]) -> _Entry:
+    def _convert[Entry: msgspec.Struct](self, entry: Any, kind: type[Entry], path: tuple[str | int, ...]) -> Entry:
         try:
             return msgspec.convert(_normalise(entry), kind, strict=False)  # RabbitMQ also reads "true" as true
         except msgspec.ValidationError as error:

@@ -212,5 +212,5 @@ def _names_to_pattern(names: Iterable[str]) -> str:
 
 
 def _compile(section: str, name: str, policy: Definition, version: int) -> CompiledPolicy:
-    fields = policy | {"definition": policy_definition_json(policy)}
+    fields: Definition = policy | {"definition": policy_definition_json(policy)}
     return compile_policy(Policy(name=name, is_operator=section == "operator_policies", **fields), version)

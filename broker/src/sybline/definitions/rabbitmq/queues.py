@@ -138,7 +138,8 @@ class ConvertedQueue:
         Current option values that the arguments, defaults and policies would not reproduce are kept as explicit
         options.
         """
-        entry, options, name = self.entry | {"defaults": {}}, _effective_options(has), self._queue.name
+        entry: Definition = self.entry | {"defaults": {}}
+        options, name = _effective_options(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
             entry["defaults"] = _QUORUM_DEFAULTS
         # The values of a policy that the cluster lacks must stay.

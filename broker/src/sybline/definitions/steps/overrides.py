@@ -133,6 +133,8 @@ class Overrides:
         if node[0] == EXCHANGES:
             alternate = "" if level else self._join_alternates(node, is_shared=True)
             return [{policy_keys.ALTERNATE: alternate} if alternate else _NO_EFFECT] * 2
+        old: Definition
+        new: Definition
         old, new = (json.loads(policy.definition) if (policy := each[node][level]) else {} for each in model.policies)
         options = _RETENTION_OPTIONS if model.values[node].type == "stream" else _LIMIT_OPTIONS
         higher = higher_limits(model.old[node], model.new[node])

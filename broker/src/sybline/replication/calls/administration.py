@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import msgspec
 from msgspec import Struct
@@ -22,8 +22,6 @@ from sybline.replication.interface import Membership
 from sybline.replication.raft.messages import BadFrame, ClusterAdminRequest, ClusterAdminResponse
 from sybline.replication.raft.node import RaftNode
 from sybline.util.fail_stop import ExitOnError
-
-T = TypeVar("T")
 
 
 class MembershipChangeRequest(Struct, frozen=True, tag="change"):
@@ -156,7 +154,7 @@ class AdminRequestTracker:
         send_message(self._wire, peer, ClusterAdminResponse(request, _encode(response)))
 
 
-def _decode(decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
+def _decode[T](decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
     try:
         return decoder.decode(body)
     except msgspec.DecodeError as error:

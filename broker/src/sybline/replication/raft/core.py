@@ -153,7 +153,7 @@ class RaftCore(SyncObjAdapter):
         """Return whether those of `members` that vote in the effective configuration are a majority of its voters."""
         return len(self.voters.intersection(members)) >= quorums.majority_of(len(self.voters))
 
-    def reached_by_majority(self, reached: list[rules.Number], own: rules.Number) -> rules.Number:
+    def reached_by_majority[Number: (int, float)](self, reached: list[Number], own: Number) -> Number:
         """Return the highest value, such as a match index, that a majority of the voters has reached.
 
         `reached` has the value of each voting peer, `own` is that of this member.

@@ -1,11 +1,8 @@
 """The pure rules of Raft: votes, commit, and conflict hints (figure 2 of the paper)."""
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from sybline.membership import quorums
-
-Number = TypeVar("Number", int, float)
 
 
 def is_up_to_date(*, last: int, last_term: int, own_last: int, own_last_term: int) -> bool:
@@ -22,7 +19,7 @@ def term_after_restart(term: int, *, wall_ms: int) -> int:
     return wall_ms if wall_ms > term else term + 1 + wall_ms % 1000
 
 
-def reached_by_majority(reached: Iterable[Number], voters: int) -> Number:
+def reached_by_majority[Number: (int, float)](reached: Iterable[Number], voters: int) -> Number:
     """Return the highest value, such as a match index, that a majority has reached. `reached` has one per voter."""
     return sorted(reached, reverse=True)[quorums.majority_of(voters) - 1]
 

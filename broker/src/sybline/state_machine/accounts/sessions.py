@@ -9,7 +9,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import islice
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 from msgspec import msgpack, structs
 
@@ -23,7 +23,6 @@ from sybline.state_machine.vhosts.names import account_of
 from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
-_Key = TypeVar("_Key", str, bytes, ClientIdentity)
 _NEVER_MS: Final = 2**64
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
@@ -379,7 +378,9 @@ class Sessions:
             assert (session.due_ms, consumer) in dues, "the end of every session is in the heap"
 
 
-def _unindex(index: dict[_Key, dict[bytes, Session]], key: _Key, session: Session) -> None:
+def _unindex[Key: (str, bytes, ClientIdentity)](
+    index: dict[Key, dict[bytes, Session]], key: Key, session: Session
+) -> None:
     del index[key][session.consumer]
     if not index[key]:
         del index[key]

@@ -12,7 +12,7 @@ from array import array
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import islice
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from sybline.state_machine.checkpoints.rows import Window, select_digest_window
 from sybline.util.binary import column_bytes, column_from_bytes
@@ -170,11 +170,9 @@ class PageReader:
 
 
 # --- tables ---
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class _Rows(Paged, Generic[K, V]):
+class _Rows[K, V](Paged):
     """Neighbouring rows of a table that share a page."""
 
     __slots__ = ("is_full", "number", "rows", "table")
@@ -190,7 +188,7 @@ class _Rows(Paged, Generic[K, V]):
         return self.table.encode_rows(self.rows)
 
 
-class Table(Generic[K, V]):
+class Table[K, V]:
     """A dict in insertion order that is stored as pages. Use `get_for_update` to modify a row in place."""
 
     __slots__ = ("_chunk_of", "_chunks", "_numbers", "_rows_max", "encode_rows")

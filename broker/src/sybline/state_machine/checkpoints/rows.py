@@ -7,11 +7,10 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import accumulate
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 WINDOW_ROWS: Final = 1_024
 LARGE_ROWS: Final = 64  # The window of rows that can each be as large as a page.
-Chunk = TypeVar("Chunk")
 Part: TypeAlias = Callable[[], object]  # Returns a value of bounded size, as long as the state does not change.
 
 
@@ -40,7 +39,7 @@ def expand_rows(rows: DigestibleRows) -> Any:
     return rows.dump()
 
 
-def select_digest_window(
+def select_digest_window[Chunk](
     chunks: Sequence[Chunk],
     lengths: Iterable[int],
     read: Callable[[Chunk, int], object],

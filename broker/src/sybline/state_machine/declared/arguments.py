@@ -7,7 +7,7 @@ known argument that affects delivery is either translated or rejected.
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from math import ceil, isfinite
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sybline import limits
 from sybline.amqp_codec.properties import DELAY_HEADER
@@ -28,7 +28,6 @@ from sybline.queue_options.flow_keys import (
 )
 from sybline.util.choices import to_choice
 
-_T = TypeVar("_T", str, bool)
 CONSUMER_TIMEOUT: Final = "x-consumer-timeout"
 QUEUE_TYPE: Final = "x-queue-type"
 STREAM: Final = "stream"
@@ -81,7 +80,7 @@ def _read_number(arguments: Mapping[str, object], name: str, least: int, most: i
     return int(value)
 
 
-def _read_argument(arguments: Mapping[str, object], name: str, kind: type[_T]) -> _T | None:
+def _read_argument[T: (str, bool)](arguments: Mapping[str, object], name: str, kind: type[T]) -> T | None:
     value = arguments.get(name)
     if value is None or isinstance(value, kind):
         return value

@@ -1,16 +1,12 @@
 """The base of all deduplication tables, whose rows are kept in expiry order."""
 
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 
-K = TypeVar("K")
-V = TypeVar("V")
 
-
-class ExpiringTable(Generic[K, V]):
+class ExpiringTable[K, V]:
     """A table that is kept in expiry order, so that its first row expires first."""
 
     __slots__ = ("_decode", "_due_ms", "rows")

@@ -7,7 +7,7 @@ A new table needs its name in `SIDE_TABLE_SLOTS` and a `SideTable` here, or this
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
-from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias
 
 from sybline.state_machine.queues import error_budget, uniqueness
 from sybline.state_machine.queues.queue import Queue
@@ -22,13 +22,12 @@ from sybline.state_machine.queues.structures.suspects import Suspects
 from sybline.state_machine.queues.structures.unique_keys import UniqueKeys
 from sybline.state_machine.state import State
 
-T = TypeVar("T")
 # Why messages get new sort keys. Only scheduled messages that are due stay in their queue, and come several at once.
 Transfer: TypeAlias = Literal["due", "dead_letter", "redrive"]
 Arrival: TypeAlias = Callable[[State, Queue, int], None]  # It adds copied rows to a queue, from this sort key on.
 
 
-class SideTable(ABC, Generic[T]):
+class SideTable[T](ABC):
     """How one table follows its messages. The methods are called only for a queue that has the table."""
 
     @abstractmethod

@@ -1,13 +1,9 @@
 """A stand-in for a future that takes one outcome and remembers it."""
 
-from typing import Generic, TypeVar
-
 from sybline.errors import SyblineError
 
-T = TypeVar("T")
 
-
-class Recorder(Generic[T]):
+class Recorder[T]:
     """An answer that must be given at most once."""
 
     def __init__(self) -> None:

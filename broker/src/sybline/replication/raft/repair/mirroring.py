@@ -6,7 +6,7 @@ A checkpoint writes its own mirrors. They are missing after an upgrade, a snapsh
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -21,7 +21,6 @@ from sybline.storage.mirrors import mirror_of, original_of
 
 log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 RETRY_S: Final = 30.0
 
 
@@ -57,7 +56,7 @@ def restore_from_other_copy(journal: Journal, damaged: Path) -> Steps[bool]:
     return is_restored
 
 
-def _run_on_pinned_checkpoint(journal: Journal, work: Callable[[CheckpointInfo], T]) -> Steps[T]:
+def _run_on_pinned_checkpoint[T](journal: Journal, work: Callable[[CheckpointInfo], T]) -> Steps[T]:
     unpin = journal.checkpoints.pin()
     # A `finally` clause would also run, and delete files, when a stopped member's generator is collected.
     try:

@@ -1,17 +1,15 @@
 """Runs long background work as a generator, one step in each tick. It needs no asyncio, so the simulator can run it."""
 
 from collections.abc import Callable, Generator
-from typing import TypeAlias, TypeVar
 
 from sybline.replication.raft.core import RaftCore
 from sybline.storage.errors import CorruptData
 
-T = TypeVar("T")
 # A step yields a job for the file thread, or None to wait for the next tick, which comes at least with each heartbeat.
-Steps: TypeAlias = Generator[Callable[[], None] | None, None, T]
+type Steps[T] = Generator[Callable[[], None] | None, None, T]
 
 
-def in_thread(work: Callable[[], T]) -> Steps[T]:
+def in_thread[T](work: Callable[[], T]) -> Steps[T]:
     """Run a job in the file thread and return its result, or raise its storage error."""
     results: list[T] = []
     errors: list[Exception] = []

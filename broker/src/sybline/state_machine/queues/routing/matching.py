@@ -2,12 +2,11 @@
 
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine.declared.binding_arguments import DIGEST, MATCH, MATCH_MODES, read_arguments
 
-T = TypeVar("T")
 _DRAW_BYTES: Final = 6
 _DRAW_BITS: Final = 8 * _DRAW_BYTES
 _WEIGHT_PER_STEP: Final = 4  # Comparing two draws exactly takes up to this many units of their weights in a step.
@@ -52,7 +51,7 @@ def explain_invalid_weight(routing_key: str) -> str:
     return f"its routing key must be a weight from 1 to {limits.HASH_WEIGHT_MAX}"
 
 
-def choose_by_hash(value: str, candidates: Iterable[tuple[str, int, T]]) -> tuple[list[T], int]:
+def choose_by_hash[T](value: str, candidates: Iterable[tuple[str, int, T]]) -> tuple[list[T], int]:
     """Pick one of the (name, weight, item) candidates by hashing `value`, and return it with the routing cost.
 
     This is weighted rendezvous hashing: hashing the value with each name gives a `draw` in [0, 1), and the highest
