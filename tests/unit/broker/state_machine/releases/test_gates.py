@@ -3,7 +3,7 @@
 import types
 from contextlib import suppress
 from itertools import product, takewhile
-from typing import ClassVar, Literal, NewType, Union, get_args, get_origin, get_type_hints
+from typing import ClassVar, Literal, NewType, Union, get_args, get_origin, get_type_hints  # noqa: TID251 - our own types
 
 import msgspec
 import pytest
