@@ -9,19 +9,19 @@ BENCH.backups = tests.bench.frequent_backups
 BENCH.catch-up = tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
 ## replace and cancel among a million jobs, and what a million replacements leave behind; parts: changes replacements
 BENCH.changed-jobs = tests.bench --only $(or $(PARTS),changes replacements)
-## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
-BENCH.commits = tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
+## function calls, frames and system calls per commit, beside the last release (needs perf); RELEASE=commit
+BENCH.commits = tests.bench.peers.commits $(RELEASE)
 ## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n
 BENCH.connections = tests.bench.connection_storm $(if $(CLIENTS),--clients $(CLIENTS))
 ## the wait of short Celery tasks beside long ones in a rolling restart, with one drain turn and with three; about 7 minutes
 BENCH.drain = tests.bench.drain
-## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); parts: rates idle fairness fleet million unused unique keys tenants held
+## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); parts: rates idle fairness fleet million unique keys tenants held
 BENCH.flow = tests.bench.flow_control $(PARTS)
 ## the confirms of one virtual host while another one floods, beside RabbitMQ
 BENCH.neighbour = tests.bench.neighbour
 ## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=celery: 41, PLAN=dramatiq: 8, PLAN=all: over 120; takes parts, RELEASE=commit, SECONDS=n
 BENCH.peers = tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) $(if $(SECONDS),--seconds $(SECONDS)) $(if $(PARTS),--only $(PARTS))
-## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)
+## a restart beside the last release, and the repair of one record; GB=size of the backlog (default 1)
 BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))
 ## the cost of a message with each feature at 100,000 and a million jobs, and beside 1,000 and 10,000 consumers, about 45 minutes; takes parts, N=jobs
 BENCH.scaling = tests.bench.scaling $(if $(PARTS),--only $(PARTS)) $(if $(N),--jobs $(N))

@@ -9,7 +9,7 @@ import time
 import warnings
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import pika
@@ -24,7 +24,6 @@ from tests.interop.amqp_suites import brokers
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.installing import build_go_programs
 from tests.support.processes import cpu_s
-from tests.support.releases import SIXTH
 from tests.support.waiting import wait_until
 
 CONSUMERS = 50
@@ -191,23 +190,6 @@ async def unique(directory: Path) -> bool:
     return report("CPU time of the fleet with a unique key on each message", figure, "1.3", is_met=ratio <= 1.3)
 
 
-async def unused(directory: Path) -> bool:
-    """Both releases run side by side, and get the load in turns."""
-    setup = Setup(directory, build_go_programs(tell), None)
-    costs_us = {Sybline(Path(sys.executable), commit): list[float]() for commit in (SIXTH, None)}
-    with ExitStack() as stack:
-        for number, members in enumerate(costs_us):
-            stack.callback(members.stop)
-            (directory / str(number)).mkdir()
-            await members.start(directory / str(number), setup.tls)
-            await run_flow(members, setup, 1)
-        for members in [*costs_us, *reversed(costs_us)] * FLEET_PAIRS:
-            costs_us[members].append((await run_flow(members, setup, FLEET_S))["members_us"])
-    before_us, now_us = map(statistics.median, costs_us.values())
-    figure = f"{now_us / before_us:.2f} times: {now_us:.0f} µs per message, {before_us:.0f} with 0.6.0"
-    return report("CPU time of the fleet without these options", figure, "1.02", is_met=now_us <= 1.02 * before_us)
-
-
 async def keys(directory: Path) -> bool:
     """Each key is taken by its message and by its time. Memory is that of a restarted follower, as in `million`."""
 
@@ -324,9 +306,7 @@ async def million(directory: Path) -> bool:
 
 
 def main() -> int:
-    parts = {
-        each.__name__: each for each in (rates, idle, fairness, fleet, million, unused, unique, keys, tenants, held)
-    }
+    parts = {each.__name__: each for each in (rates, idle, fairness, fleet, million, unique, keys, tenants, held)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("only", nargs="*", help=f"some of: {' '.join(parts)}")
     chosen = parser.parse_args().only or parts

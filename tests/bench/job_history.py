@@ -22,7 +22,7 @@ from tests.bench.trickling_member import FIRST_ID, QUEUE
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
 from tests.support.job_apps import JobApp
 from tests.support.processes import cpu_s
-from tests.support.releases import EIGHTH, installed, write_program
+from tests.support.releases import write_program
 from tests.support.waiting import HANG_S, wait_for
 
 WORKER = "celery --quiet -A idle_app worker -c 4 --without-mingle --without-gossip --without-heartbeat"
@@ -43,9 +43,9 @@ def connect(cluster: Cluster) -> sybline.Broker:
     return sybline.connect(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}")
 
 
-def set_program(cluster: Cluster, source: Path, arguments: str) -> None:
+def set_program(cluster: Cluster, arguments: str) -> None:
     cluster[1].program = cluster.directory / "program"
-    write_program(cluster[1].program, source, Path(sys.executable), arguments + " ")
+    write_program(cluster[1].program, ROOT, Path(sys.executable), arguments + " ")
 
 
 @asynccontextmanager
@@ -101,14 +101,12 @@ async def measure_cpu(arguments: argparse.Namespace, directory: Path) -> None:
 
 async def count_calls(_: argparse.Namespace, directory: Path) -> None:
     """Count one member's function calls, which show differences that are too small for CPU times."""
-    for name, source in (("0.8.0", installed(EIGHTH).source), ("this tree", ROOT)):
-        with Cluster(directory / name, members=1, amqp=True) as cluster:
-            set_program(cluster, source, f'-P "{counted_member.__file__}" "{directory}"')
-            async with running_celery(cluster) as (broker, run_tasks):
-                print(f"{name}, without a history: {await describe_calls(cluster, run_tasks)}")
-                if source == ROOT:
-                    await broker.update_queue("jobs", job_history_ms="1d")
-                    print(f"{name}, with one: {await describe_calls(cluster, run_tasks)}")
+    with Cluster(directory / "counted", members=1, amqp=True) as cluster:
+        set_program(cluster, f'-P "{counted_member.__file__}" "{directory}"')
+        async with running_celery(cluster) as (broker, run_tasks):
+            print(f"without a history: {await describe_calls(cluster, run_tasks)}")
+            await broker.update_queue("jobs", job_history_ms="1d")
+            print(f"with one: {await describe_calls(cluster, run_tasks)}")
 
 
 async def describe_calls(cluster: Cluster, run_tasks: RunTasks) -> str:
@@ -126,7 +124,7 @@ async def describe_calls(cluster: Cluster, run_tasks: RunTasks) -> str:
 async def measure_search(arguments: argparse.Namespace, directory: Path) -> None:
     """Let records trickle in, start an ordinary member on that data, and search for the oldest."""
     with Cluster(directory, members=1) as cluster:
-        set_program(cluster, ROOT, f'-P "{trickling_member.__file__}" {arguments.records} {arguments.per_batch}')
+        set_program(cluster, f'-P "{trickling_member.__file__}" {arguments.records} {arguments.per_batch}')
         await cluster.start_and_wait()
         async with connect(cluster) as broker:
             await broker.create_queue(QUEUE, job_history_ms="8d")

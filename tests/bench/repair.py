@@ -1,7 +1,7 @@
-"""`make bench ONLY=repair`: the time of a restart beside release 0.5.0, and what the repair of one record transfers.
+"""`make bench ONLY=repair`: the time of a restart beside the last release, and what a record's repair transfers.
 
-The cluster is one voter and one learner, so the disk needs twice the backlog. The voter runs release 0.5.0 at first,
-which keeps the learner's directory readable for both programs.
+The cluster is one voter and one learner, so the disk needs twice the backlog. The voter runs the last release at
+first, which keeps the learner's directory readable for both programs.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from tests.support.absences import BACKLOG, MB, SETTINGS, Absences, current_gene
 from tests.support.admin_cli import members
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster, Member
-from tests.support.releases import FIFTH, THIS, installed
+from tests.support.releases import THIS, installed
 from tests.support.waiting import wait_until
 
 PAIRS = 7
@@ -54,7 +54,7 @@ async def repair(cluster: Cluster, member: Member) -> None:
 async def measure(directory: Path, backlog_mb: int) -> None:
     """Fill the backlog, and print one line for each measurement."""
     require_free(directory, (2 * backlog_mb + 3_000) * MB)
-    earlier = installed(FIFTH).program
+    earlier = installed().program
     with Cluster(directory, members=1, settings={**SETTINGS, **STEADY}) as cluster:
         cluster[1].program = earlier
         await cluster.start_and_wait()
@@ -66,7 +66,7 @@ async def measure(directory: Path, backlog_mb: int) -> None:
         ratios = sorted(new / old for old, new in pairs)
         print(
             f"restart: {median(new for _, new in pairs):.1f} s, "
-            f"{median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}) times that of 0.5.0"
+            f"{median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}) times that of the last release"
         )
         await restart_s(cluster, cluster[1], THIS.program)
         await absences.wait_caught_up(learner.id)

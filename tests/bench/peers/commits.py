@@ -1,6 +1,6 @@
-"""Counts the function calls, peer frames and system calls of a commit, in this tree and in another commit of git.
+"""Counts the function calls, peer frames and system calls of a commit, in this tree and in a release.
 
-    python -m tests.bench.peers.commits COMMIT
+    python -m tests.bench.peers.commits [COMMIT]
 
 The counts are sums over three members with TLS. It needs `perf`, and the permission to use tracepoints.
 """
@@ -23,7 +23,7 @@ from tests.bench.peers.paired import FLEET
 from tests.bench.peers.scenarios import Setup, tell
 from tests.bench.peers.sybline import Sybline
 from tests.bench.report import Report
-from tests.support import installing
+from tests.support import installing, releases
 
 LOADS = {"sequential publishes": fleet.SEQUENTIAL, "fleet, prefetch 1": (*FLEET, "-prefetch=1")}
 RUN_S, WAIT_S = 10.0, 30.0
@@ -87,7 +87,7 @@ async def measure(other: str, setup: Setup, report: Report) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("commit", type=commit)
+    parser.add_argument("commit", type=commit, nargs="?", default=releases.LATEST)
     arguments = parser.parse_args()
     prepare_process()
     with tempfile.TemporaryDirectory(prefix="sybline-bench-") as directory:

@@ -44,8 +44,9 @@ class SyblineMembers:
             settings |= {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "none", "TLS_CERT_DIR": str(tls.ca.parent)}
         trust = None if tls is None else Trust(tls.ca.read_bytes())
         self._cluster = Cluster(directory, members=MEMBERS, settings=settings, trust=trust, amqp=self._amqp)
-        source = releases.installed(self._commit).source if self._commit else ROOT
-        releases.write_program(directory / "sybline", source, self._python, f"{self.entry_point} ")
+        release = releases.installed(self._commit) if self._commit else None
+        source, python = (release.source, release.python) if release else (ROOT, self._python)
+        releases.write_program(directory / "sybline", source, python, f"{self.entry_point} ")
         for member in self._cluster.members.values():
             member.program = directory / "sybline"
         await self._cluster.start_and_wait()

@@ -37,7 +37,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
-    parser.add_argument("--release", default="", help="the commit of the members and the package")
+    parser.add_argument("--release", default="", help="the commit of the members")
     parser.add_argument("--faults", nargs="+", choices=LONG + SHORT, help="in place of those of the seed")
     parser.add_argument("--slack", type=float, default=3, help="seconds that are added to each stated time")
     options = parser.parse_args()

@@ -26,7 +26,6 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.postgres_server import PostgresServer
 from tests.support.processes import Processes
 from tests.support.redis_server import RedisServer
-from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S
 
 QUEUES = ("default", "reports")
@@ -36,14 +35,14 @@ _POLL_S = 0.5
 
 
 class Scene:
-    """The application of a plan, with the package and the members of a release, or of this tree."""
+    """The application of a plan, on the members of a release or of this tree."""
 
     def __init__(self, plan: Plan, directory: Path, release: str) -> None:
         self.plan, self.directory = plan, directory
         self.cluster = Cluster(directory / "members", amqp=True)
         self.breaker = Breaker(random.Random(plan.seed))
         self.unready_since_s: dict[int, float] = {}  # The proxy sends these members no new connections.
-        self.webs = ["web1", "web2", "web3", *([] if release else [HURRIED])]  # Release 0.9.0 has no deadline.
+        self.webs = ["web1", "web2", "web3", HURRIED]
         self._release = releases.installed(release) if release else None
         self._processes = Processes()
         self._proxies: list[BreakingProxy] = []
@@ -62,7 +61,7 @@ class Scene:
         stack.enter_context(self.cluster)
         await self._start_members()
         urls = [format_amqp_url(each, ADMIN, ADMIN_PASSWORD, has_tls=False) for each in await self._listen(stack)]
-        path = [Path(__file__).with_name("programs"), (self._release.source if self._release else ROOT) / "broker/src"]
+        path = [Path(__file__).with_name("programs"), ROOT / "broker/src"]
         path += [environments.layer(self.plan.layer)] if self.plan.layer else []
         scene = {"seed": self.plan.seed, "backend": self.plan.backend, "postgres": postgres.port, "redis": redis.port}
         shared = {"PYTHONPATH": os.pathsep.join(map(str, path)), "SCENE": json.dumps(scene)}
@@ -88,8 +87,6 @@ class Scene:
             add_settings_file(member)
             member.program = self._release.program if self._release else member.program
         await self.cluster.start_and_wait()
-        if self._release:
-            await wait_for_common_version(self.cluster)
         if {"partition", "slow-start"} & set(self.plan.faults):
             self.cluster.kill_all()
             self.cluster.route_through_proxies()
