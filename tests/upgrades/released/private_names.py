@@ -6,20 +6,10 @@ import re
 from tests.support.repository import ROOT
 
 PUBLIC_MODULES = re.findall(r"^\| `(sybline.*?)`", (ROOT / "docs/stability.md").read_text(), re.MULTILINE)
-# Private modules and names that the tests of a release import, and where they are now.
+# Private modules and names that the tests of the last release import, and where they are now.
 MOVED = {
-    "sybline.job_options": "sybline.jobs.options",
-    "sybline.job_support": "sybline.jobs.support",
-    "sybline.schedule_headers": "sybline.jobs.schedule_headers",
-    "sybline.unknown_jobs": "sybline.jobs.unknown_jobs",
-    **{f"sybline.{x}": f"sybline.conventions.{x}" for x in ("exchange_kinds", "identities", "user_grants")},
-    # Only 0.8.0 has these. Without a stand-in for the last two, no test of their file could run.
-    **{
-        f"sybline.celery.{x}": f"sybline.celery.transport.{x}"
-        for x in ("countdowns", "declarations", "leases", "notices", "results")
-    },
-    "sybline.celery.application.StartChecks": "builtins.NotImplemented",
-    "sybline.celery.consuming.JobQueues": "builtins.NotImplemented",
+    # It is gone. Without a stand-in, no test of its file could run.
+    "sybline.celery.transport.worker.check_versions": "builtins.NotImplemented",
 }
 
 
@@ -51,4 +41,6 @@ def follow_moves(source: str) -> str:
         )
 
     source = re.sub(r"from (sybline[\w.]*) import (\w+(?:, \w+)*)$", rewrite, source, flags=re.MULTILINE)
-    return re.sub(rf"\b({'|'.join(map(re.escape, MOVED))})\b", lambda old: MOVED[old[0]], source)
+    for old, new in MOVED.items():
+        source = re.sub(rf"\b{re.escape(old)}\b", new, source)
+    return source

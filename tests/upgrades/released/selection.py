@@ -7,14 +7,13 @@ from tests.upgrades.released.exceptions import TESTS
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--release")
     parser.addoption("--short", action="store_true", help="run the quick tests, and one share of the others")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     left_out = set()
-    for pattern in TESTS.get(config.getoption("release"), ()):
+    for pattern in TESTS:
         listed = IdList([f"tests/{pattern}"])
         if not (found := {item for item in items if item.nodeid in listed}):
             raise pytest.UsageError(f"the exception {pattern} names no test of this release")
