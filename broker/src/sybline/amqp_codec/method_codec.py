@@ -1,6 +1,6 @@
 """Encodes and decodes the payloads of method frames, by the field types in `methods`."""
 
-from typing import Any, Final, get_type_hints
+from typing import Any, Final, get_type_hints  # noqa: TID251 - only for our own classes
 
 from msgspec import structs
 

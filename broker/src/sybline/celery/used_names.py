@@ -12,7 +12,9 @@ from importlib import import_module
 from pkgutil import resolve_name
 from typing import Any, Final
 
-TESTED: Final = {"celery": ("5.3", "5.7"), "kombu": ("5.3", "5.7"), "django_celery_beat": ("2.6", "2.9")}
+from sybline.util.signatures import read_signature
+
+TESTED: Final = {"celery": ("5.6", "5.7"), "kombu": ("5.6", "5.7"), "django_celery_beat": ("2.8", "2.9")}
 # By our part, and their owner: private names, and methods whose parameters an override takes by position.
 # `name` is a value, and `name(a,b)` a function with exactly these parameters. `*` stands for any further ones.
 USED: Final = {
@@ -93,7 +95,7 @@ def changed_error(owner: str, name: str) -> RuntimeError:
 
 def has_parameters(function: Any, names: Sequence[str], *, is_method: bool = True, is_exact: bool = False) -> bool:
     """Return whether a function's parameters begin with these, as far as a tracer's `*args` does not hide them."""
-    found = list(inspect.signature(function).parameters.values())
+    found = list(read_signature(function).parameters.values())
     if is_method and found and found[0].kind is not found[0].VAR_POSITIONAL:
         del found[0]
     for at, each in enumerate(found[: len(names)]):

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar, Unpack
+from typing import Any, Concatenate, Final, Unpack
 from weakref import finalize
 
 from sybline.client import compat, forks
@@ -31,8 +31,6 @@ from sybline.client.stream_cursor import StreamStart
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 HANDED_BYTES_MAX: Final = 1024 * 1024  # bytes that `send` passes to the loop's thread between backpressure checks
 
 
@@ -157,18 +155,19 @@ def _flush_all() -> None:
         runtime.flush()
 
 
-def _make_blocking(
-    method: Callable[Concatenate[BaseBroker, _P], Coroutine[Any, Any, _T]],
-) -> Callable[Concatenate["BlockingBroker", _P], _T]:
+def _make_blocking[**P, T](
+    method: Callable[Concatenate[BaseBroker, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate["BlockingBroker", P], T]:
     """Return the blocking form of an asyncio method, with the same signature and docstring."""
 
     @wraps(method)
-    def call(self: "BlockingBroker", /, *values: _P.args, **options: _P.kwargs) -> _T:
-        result: _T = self._loop.run(getattr(self._async_broker, method.__name__), *values, **options)
+    def call(self: "BlockingBroker", /, *values: P.args, **options: P.kwargs) -> T:
+        result: T = self._loop.run(getattr(self._async_broker, method.__name__), *values, **options)
         return result
 
     # From Python 3.13 on, `Mock(spec=…)` follows `__wrapped__`, and would return coroutines.
-    vars(call)["__signature__"] = inspect.signature(vars(call).pop("__wrapped__"))
+    del vars(call)["__wrapped__"]
+    vars(call)["__signature__"] = inspect.signature(method)  # noqa: TID251 - our own annotations, which `help` shows
     return call
 
 

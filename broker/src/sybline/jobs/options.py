@@ -25,6 +25,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.util.decorators import may_shift_arguments
 from sybline.util.durations import to_seconds
+from sybline.util.signatures import read_signature
 
 OPTION_NAMES: Final = (
     "tenant",
@@ -52,10 +53,10 @@ class JobOptions:
         self, name: str, function: Callable[..., Any], options: Mapping[str, Any], *, declared: object = None
     ) -> None:
         self._name = name
-        self._signature = inspect.signature(function)
+        self._signature = read_signature(function)
         self._tenant = options.get("tenant")
         if inspect.isfunction(self._tenant) or inspect.ismethod(self._tenant):
-            self._check_tenant_function(inspect.signature(self._tenant))
+            self._check_tenant_function(read_signature(self._tenant))
         elif not (self._tenant is None or callable(self._tenant)):
             self._check_argument("tenant", self._tenant)
         self.debounce_s = self._read_debounce(options)

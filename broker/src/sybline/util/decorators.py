@@ -7,9 +7,9 @@ import ast
 import inspect
 import re
 import textwrap
+import types
 from collections.abc import Mapping, Sequence
 from functools import partial
-from types import FunctionType
 from typing import Any, Final
 
 # These keep the positions, through code that is compiled or too indirect to read. Each is a package, and a class or a
@@ -28,6 +28,7 @@ _KNOWN_WRAPPERS: Final = re.compile(
     re.VERBOSE,
 )
 _DEPTH_MAX: Final = 4  # Of functions that hand the decorated one to each other.
+_LAZY_IMPORT: Final[Any] = getattr(types, "LazyImportType", None)  # Python 3.14 has none.
 _UNREADABLE: Final = (AttributeError, OSError, SyntaxError, TypeError, ValueError)
 
 
@@ -102,19 +103,30 @@ def _are_plain_calls(calls: list[ast.Call], scope: Mapping[str, Any], target: An
     handed = [each for each in calls if each.args and _resolve(each.args[0], scope) is target]
     return bool(handed) and all(
         list(map(ast.unparse, each.args[1:])) == own
-        and _passes_on(_resolve(each.func, scope), target, (target,), depth=depth + 1)
+        and _passes_on(_resolve_callee(each.func, scope), target, (target,), depth=depth + 1)
         for each in handed
     )
 
 
-def _resolve(node: ast.expr, scope: Mapping[str, Any]) -> Any:
+def _resolve_callee(node: ast.expr, scope: Mapping[str, Any]) -> Any:
+    """Also run a `lazy import`, because a unique key must not depend on whether the process has used that name yet."""
+    try:
+        return _resolve(node, scope, imports=True)
+    except ImportError:  # The package may be installed only where the function runs.
+        return None
+
+
+def _resolve(node: ast.expr, scope: Mapping[str, Any], *, imports: bool = False) -> Any:
     """Return the value of a dotted name, or None. This runs no property, and wakes no lazy object."""
     if isinstance(node, ast.Name):
-        return scope.get(node.id)
+        value: Any = scope.get(node.id)
+        return value.resolve() if imports and type(value) is _LAZY_IMPORT else value
     if isinstance(node, ast.Attribute):
-        owner = _resolve(node.value, scope)
+        owner = _resolve(node.value, scope, imports=imports)
+        if imports and type(owner) is types.ModuleType and "__getattr__" not in vars(owner):
+            return getattr(owner, node.attr, None)  # Only this runs the import of a lazy submodule.
         value = inspect.getattr_static(owner, node.attr, None)
-        is_method = type(value) is FunctionType and inspect.getattr_static(type(owner), node.attr, None) is value
+        is_method = type(value) is types.FunctionType and inspect.getattr_static(type(owner), node.attr, None) is value
         return value.__get__(owner) if is_method else value
     if isinstance(node, ast.Call) and len(node.args) == 1 and ast.unparse(node.func).endswith("async_to_sync"):
         return _resolve(node.args[0], scope)

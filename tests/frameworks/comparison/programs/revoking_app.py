@@ -1,7 +1,7 @@
 """Revocations that must not stop later tasks."""
 
 from contextlib import suppress
-from inspect import signature
+from inspect import signature  # noqa: TID251
 
 import amqp
 from celery import Celery

@@ -29,7 +29,7 @@ def test_async_and_blocking_brokers_have_the_same_signatures() -> None:
     for name, function in inspect.getmembers(sybline.Broker, inspect.isfunction):
         if not name.startswith("_") and name != "blocking":
             blocking = getattr(sybline.BlockingBroker, name)
-            assert inspect.signature(blocking).parameters == inspect.signature(function).parameters, name
+            assert inspect.signature(blocking).parameters == inspect.signature(function).parameters, name  # noqa: TID251
 
 
 @pytest.mark.parametrize("name", EXCEPTIONS)

@@ -4,7 +4,6 @@
 headers, and gives Celery's own sender a producer that confirms the task, alone or in a batch.
 """
 
-import inspect
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -31,8 +30,9 @@ from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
 from sybline.client.job_producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
+from sybline.util.signatures import read_signature
 
-_PARAMETERS: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
+_PARAMETERS: Final = tuple(read_signature(Celery.send_task).parameters)[2:]
 _outgoing: ContextVar[OutgoingTask | None] = ContextVar("outgoing", default=None)
 
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from sybline.jobs.options import OPTION_NAMES, JobOptions
+from sybline.util.signatures import read_signature
 
 _MISSPELLING_RATIO: Final = 0.9  # `uniqe` is a misspelling, and another library's `unique_on` is not.
 _by_task: WeakKeyDictionary[Any, JobOptions] = WeakKeyDictionary()
@@ -32,7 +33,7 @@ def find_options(app: Any, name: str) -> JobOptions | None:
 
 def _read_option(task: Any, name: str) -> Any:
     value = inspect.getattr_static(task, name, None)  # A plain getattr would turn every function into a method.
-    if isinstance(value, classmethod) or (inspect.isfunction(value) and "self" in inspect.signature(value).parameters):
+    if isinstance(value, classmethod) or (inspect.isfunction(value) and "self" in read_signature(value).parameters):
         return getattr(task, name)
     if hasattr(value, "__get__") and not callable(value):
         log.warning("%s: %s is a property, so Sybline does not take it for its option of that name", task.name, name)

@@ -1,7 +1,7 @@
 """Checks at import that every command and field declares its state version, because the gates derive from those."""
 
 from collections.abc import Iterator
-from typing import get_args, get_origin, get_type_hints
+from typing import get_args, get_origin, get_type_hints  # noqa: TID251 - only for our own classes
 
 from sybline.state_machine.versions import KNOWN, Stored, StoredMap, Versioned, versioned_fields
 
