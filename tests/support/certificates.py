@@ -60,16 +60,20 @@ class Pair:
 class Authority:
     """A CA."""
 
-    def __init__(self, above: "Authority | None" = None) -> None:
-        """`above`: the CA that this one comes from; None: it is a root."""
+    def __init__(self, above: "Authority | None" = None, *, has_usage: bool = True, has_ids: bool = True) -> None:
+        """`above`: the CA that this one comes from; None: it is a root.
+
+        Strict clients want a key usage in each CA, and key identifiers in all certificates.
+        """
+        self._has_ids = has_ids
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name(f"CA {secrets.token_hex(4)}")
         signer = above or self
-        self._certificate = signer._sign(
-            signer._builder(self._name, self._key.public_key(), -DAY_S, 100 * DAY_S)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .add_extension(SIGNS_CERTIFICATES, critical=True)
-        )
+        builder = signer._builder(self._name, self._key.public_key(), -DAY_S, 100 * DAY_S)
+        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        if has_usage:
+            builder = builder.add_extension(SIGNS_CERTIFICATES, critical=True)
+        self._certificate = signer._sign(builder)
 
     @property
     def pem(self) -> bytes:
@@ -114,12 +118,11 @@ class Authority:
             ),
         )
 
-    # From Python 3.13 on, clients want key identifiers in all certificates, and the key usage in those of CAs.
     def _builder(
         self, name: x509.Name, key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey, starts_s: float, ends_s: float
     ) -> x509.CertificateBuilder:
         now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
-        return (
+        builder = (
             x509.CertificateBuilder()
             .subject_name(name)
             .issuer_name(self._name)
@@ -127,9 +130,12 @@ class Authority:
             .serial_number(x509.random_serial_number())
             .not_valid_before(now + timedelta(seconds=starts_s))
             .not_valid_after(now + timedelta(seconds=ends_s))
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
+        if not self._has_ids:
+            return builder
+        issuer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+        return builder.add_extension(issuer_id, critical=False)
 
     def _sign(self, builder: x509.CertificateBuilder) -> x509.Certificate:
         return builder.sign(self._key, hashes.SHA256())

@@ -30,7 +30,7 @@ class Trust:
     @property
     def http_context(self) -> ssl.SSLContext:
         """Return the TLS context of an HTTP client without a certificate."""
-        return ssl.create_default_context(cadata=self.ca.decode())
+        return ssl.create_default_context(cadata=self.ca.decode())  # noqa: TID251 - as in an application
 
 
 def open_channel(address: str, options: Sequence[tuple[str, Any]], trust: Trust | None) -> grpc.aio.Channel:

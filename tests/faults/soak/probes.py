@@ -186,7 +186,7 @@ class Probes:
     async def hung_amqp_job(self, name: str) -> None:
         def hang() -> None:
             parameters = pika.URLParameters(self._cluster.amqp_url(2))
-            parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=self._ca), "127.0.0.1")
+            parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=self._ca), "127.0.0.1")  # noqa: TID251 - as in an application
             with pika.BlockingConnection(parameters) as connection:
                 (channel := connection.channel()).basic_consume(name, lambda *_: None)
                 with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="timed out"):

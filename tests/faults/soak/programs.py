@@ -77,7 +77,7 @@ def amqp() -> None:
     note("ready", "amqp")
     for url in itertools.cycle(os.environ["AMQP_URLS"].split(",")):
         parameters = pika.URLParameters(url)
-        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=CA), "127.0.0.1")
+        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=CA), "127.0.0.1")  # noqa: TID251 - as in an application
         with suppress(pika.exceptions.AMQPError, OSError), pika.BlockingConnection(parameters) as connection:
             channel = connection.channel()
             channel.basic_qos(prefetch_count=1)

@@ -37,7 +37,7 @@ class Proxy:
     def request(self, path: str, body: object = None, **headers: str) -> object:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"https://localhost:{self.rest_port}/api/v1/{path}", data, headers)
-        context = ssl.create_default_context(cafile=self.ca)
+        context = ssl.create_default_context(cafile=self.ca)  # noqa: TID251 - as in an application
         with urllib.request.urlopen(request, timeout=HANG_S, context=context) as response:
             return json.load(response) if "json" in response.headers.get_content_type() else response.read()
 

@@ -172,7 +172,7 @@ def use_amqp(url: str, ca: Path | None = None) -> None:
     parameters = pika.URLParameters(url)
     assert (parameters.ssl_options is None) == (ca is None)
     if ca is not None:
-        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=ca))
+        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=ca))  # noqa: TID251 - as in an application
     parameters.stack_timeout = START_S
     with pika.BlockingConnection(parameters) as connection:
         assert connection.channel().is_open

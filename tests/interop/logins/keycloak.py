@@ -65,7 +65,7 @@ class Keycloak:
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"{self.url}/admin/realms{path}", data, headers, method=method)
-        context = ssl.create_default_context(cafile=self.ca)
+        context = ssl.create_default_context(cafile=self.ca)  # noqa: TID251 - as in an application
         with await asyncio.to_thread(urllib.request.urlopen, request, timeout=2 * HANG_S, context=context) as response:
             return json.loads(response.read() or "null")
 

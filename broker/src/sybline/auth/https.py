@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-import ssl
 import threading
 import urllib.request
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,6 +13,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from sybline import limits
+from sybline.tls.outgoing import outgoing_context
 
 REQUEST_S: Final = 5.0
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
@@ -96,9 +96,7 @@ class HttpsClient:
     def _send(self, url: str, authorization: str, form: Mapping[str, str] | None) -> bytes:
         opener = urllib.request.OpenerDirector()  # It knows neither redirects nor other schemes.
         opener.add_handler(urllib.request.ProxyHandler(None if self._uses_proxy else {}))
-        context = ssl.create_default_context(cafile=self._ca_file)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # An intermediate CA may be trusted alone.
-        opener.add_handler(urllib.request.HTTPSHandler(context=context))
+        opener.add_handler(urllib.request.HTTPSHandler(context=outgoing_context(ca_file=self._ca_file)))
         # There is no `Accept`, because Kubernetes rejects `application/json` for its keys.
         opener.addheaders = [("User-Agent", "Sybline"), *([("Authorization", authorization)] if authorization else [])]
         with opener.open(url, None if form is None else urlencode(form).encode(), REQUEST_S) as response:

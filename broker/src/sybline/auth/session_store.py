@@ -10,7 +10,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 import structlog
@@ -21,9 +21,10 @@ from redis.asyncio.sentinel import Sentinel
 from redis.backoff import ExponentialWithJitterBackoff, NoBackoff
 from redis.exceptions import ReadOnlyError, RedisClusterException, RedisError, ResponseError
 
+from sybline.tls.outgoing import outgoing_context
+
 log = structlog.get_logger(__name__)
 
-Result = TypeVar("Result")
 ANSWER_S: Final = 2.0  # The timeout of one command, including retries.
 _SOCKET_S: Final = 0.8
 _RETRIES: Final = 3
@@ -80,7 +81,7 @@ def tls_context(options: StoreOptions) -> ssl.SSLContext | None:
     """
     if not options.has_tls:
         return None
-    context = ssl.create_default_context()
+    context = outgoing_context()
     if options.ca:
         context.load_verify_locations(cadata=options.ca)
     if options.cert_file is not None:
@@ -225,7 +226,7 @@ class SessionStore:
     def _key(self, token_hash: bytes) -> str:
         return self._prefix + token_hash.hex()
 
-    async def _execute(self, command: Callable[[], Awaitable[Result]]) -> Result:
+    async def _execute[Result](self, command: Callable[[], Awaitable[Result]]) -> Result:
         now_s = asyncio.get_running_loop().time
         if now_s() < self._away_until_s:
             raise StoreUnreachable("backing off, because a recent request to Redis failed")
@@ -236,7 +237,7 @@ class SessionStore:
                 self._away_until_s = now_s() + _AWAY_S
             raise
 
-    async def _execute_with_timeout(self, command: Callable[[], Awaitable[Result]]) -> Result:
+    async def _execute_with_timeout[Result](self, command: Callable[[], Awaitable[Result]]) -> Result:
         running: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._running.add(running)
         try:
@@ -260,7 +261,7 @@ class _SerializedSentinel(Sentinel):
     """
 
     def __init__(self, addresses: Iterable[tuple[str, int]], **options: Any) -> None:
-        super().__init__(addresses, **options)  # type: ignore[no-untyped-call]  # redis has no type there
+        super().__init__(addresses, **options)
         self._discovery_lock = asyncio.Lock()
 
     async def discover_master(self, service_name: str) -> Any:

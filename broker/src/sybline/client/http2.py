@@ -37,6 +37,7 @@ from sybline.client import forks
 from sybline.client.access import Access, Certificates
 from sybline.client.calls import Call, Channel
 from sybline.client.retries import NOT_CONNECTED
+from sybline.tls.outgoing import outgoing_context
 
 PING_S: Final = 15.0  # Members disconnect clients that ping more often than every 10 s.
 PONG_S: Final = 5.0
@@ -429,9 +430,8 @@ def _release_inherited_sockets() -> None:
 
 
 def _load_tls(certificates: Certificates) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = outgoing_context(ca_pem=certificates.ca.decode())
     context.set_alpn_protocols(["h2"])
-    context.load_verify_locations(cadata=certificates.ca.decode())
     if certificates.cert:
         from sybline.tls.material import load_key_pair
 

@@ -40,7 +40,7 @@ from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.job_producers import Producer, ProducerPool
 from sybline.client.job_resuming import Resumer, read_resume_options
-from sybline.dramatiq.connections import connect, watch_of
+from sybline.dramatiq.connections import connect, replace_default_tls, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (
     build_headers,
@@ -129,6 +129,9 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self._resumers: dict[int, Resumer] = {}  # By process, because a fork must not take its parent's messages.
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
+        if options.get("url") is not None:  # A context in `ssl_options` is the application's own choice.
+            for member in self._list_members():
+                replace_default_tls(member)
         self.send_exceptions, self.spread_unknown = send_exceptions, spread_unknown
         self._job_options: dict[str, JobOptions] = {}
         self.add_middleware(JobMiddleware())

@@ -1,13 +1,15 @@
 """Lets the connections of `SyblineBroker` leave a silent member (ADR-0065)."""
 
+import ssl
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dramatiq.errors import ConnectionClosed
+from pika import SSLOptions
 from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
@@ -17,8 +19,8 @@ from sybline.client import job_failover
 from sybline.client.forks import release_descriptor
 from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send
 from sybline.client.job_resuming import new_client_properties
+from sybline.tls.outgoing import outgoing_context
 
-T = TypeVar("T")
 CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.
 _LAST_CONNECT_S: Final = 9.0  # A member ends a login after ten seconds, and dramatiq would retry that six times.
 _ERRORS: Final = (AMQPConnectionError, ConnectionClosed, OSError)
@@ -28,7 +30,13 @@ def _address(parameters: Any) -> str:
     return f"{parameters.host}:{parameters.port}"
 
 
-def connect(members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
+def replace_default_tls(parameters: Any) -> None:
+    """Replace Python's strict context, which pika takes for an amqps:// URL without `ssl_options`."""
+    if parameters.ssl_options and parameters.ssl_options.context.verify_flags & ssl.VERIFY_X509_STRICT:
+        parameters.ssl_options = SSLOptions(outgoing_context())
+
+
+def connect[T](members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
     """Call a function that connects with the parameters of one member after the other."""
     send = current_send.get() or Send()
 

@@ -7,13 +7,16 @@ No other module uses the client library. Objects are plain JSON. A missing objec
 import json
 import os
 import re
+import ssl
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 from kubernetes import client, config
+from urllib3 import PoolManager
 from urllib3.exceptions import HTTPError
 
+from sybline.tls.outgoing import outgoing_context
 from sybline_operator import limits
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.json_object import Json
@@ -52,7 +55,31 @@ def new_client() -> client.ApiClient:
     settings.connection_pool_maxsize = limits.WORKERS_MAX
     found = client.ApiClient(settings)
     found.user_agent = FIELD_MANAGER
+    _use_outgoing_contexts(found.rest_client.pool_manager, settings)
     return found
+
+
+def _use_outgoing_contexts(pools: PoolManager, settings: client.Configuration) -> None:
+    """Give each connection a context of its own, in place of urllib3's strict one.
+
+    A shared context would not do: urllib3 loads the files into it for each connection, while other threads use it.
+    """
+    base: Any = pools.pool_classes_by_scheme["https"]  # A SOCKS proxy has other classes.
+
+    def new_context() -> ssl.SSLContext:
+        context = outgoing_context(ca_file=settings.ssl_ca_cert, verify=settings.verify_ssl)
+        context.hostname_checks_common_name = False  # As in urllib3's own, and in kubectl.
+        return context
+
+    class Connection(base.ConnectionCls):  # type: ignore[misc]  # chosen at run time
+        def connect(self) -> None:
+            self.ssl_context = new_context()
+            if self.proxy is not None and self.proxy.scheme == "https":
+                self.proxy_config: Any = self.proxy_config._replace(ssl_context=new_context())
+            super().connect()
+
+    pool = type(base.__name__, (base,), {"ConnectionCls": Connection})  # Errors show the name.
+    pools.pool_classes_by_scheme = {**pools.pool_classes_by_scheme, "https": pool}
 
 
 def connect() -> "KubernetesApi":

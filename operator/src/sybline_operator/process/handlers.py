@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import chain, count, repeat
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ import kopf
 import structlog
 from kopf._cogs.clients import errors, scanning, watching  # private: see `_restart_after_errors`
 
+from sybline.tls.outgoing import outgoing_context
 from sybline_operator import limits
 from sybline_operator.names import BACKUP_KIND, CLUSTER_LABEL, GROUP, PLURAL, VERSION, plural
 from sybline_operator.process.reconcile_queue import ReconcileQueue
@@ -118,17 +119,30 @@ scanning.scan_resources = _retry_after_errors(scanning.scan_resources)
 
 
 @kopf.on.login(backoff=limits.WATCH_RESTART_S)
-async def log_in(memo: Memo, **asked: Any) -> kopf.ConnectionInfo | None:
+async def log_in(memo: Memo, **asked: Any) -> kopf.AiohttpSession | None:
     """Read the credentials, at the start and after each 401.
 
-    kopf never uses rejected credentials again, although an API server that is starting may reject valid ones. Another
-    priority makes them count as new.
+    kopf never uses rejected credentials again, although an API server that is starting may reject valid ones. In a
+    new session, they count as new.
     """
-    if number := next(memo.logins):
+    if next(memo.logins):
         log.warning("login_begins_anew")
         await asyncio.sleep(limits.WATCH_RESTART_S)
     found = await asyncio.to_thread(kopf.login_via_client, **asked)
-    return found and replace(found, priority=number)
+    return found and kopf.AiohttpSession(server=found.server, aiohttp_session=_new_session(found))
+
+
+def _new_session(login: kopf.ConnectionInfo) -> aiohttp.ClientSession:
+    """Return the session that kopf would build, but without its strict TLS context. kopf closes it."""
+    context = outgoing_context(ca_file=os.fsdecode(login.ca_path) if login.ca_path else None, verify=not login.insecure)
+    if login.certificate_path and login.private_key_path:
+        context.load_cert_chain(login.certificate_path, login.private_key_path)
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0, ssl=context),  # Each watch keeps a connection.
+        headers=login.as_http_headers(),
+        proxy=login.proxy_url,
+        trust_env=login.trust_env,
+    )
 
 
 class RetryDelays:

@@ -21,6 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from sybline.tls.files import TlsFileError
 from sybline.tls.material import load_key_pair
+from sybline.tls.outgoing import outgoing_context
 from sybline_operator import limits
 from sybline_operator.names import CLIENT_PORT, HTTP_PORT
 from sybline_operator.tls.material import Ca, CertificateId, TlsKeyMaterial, certificate_id
@@ -98,11 +99,9 @@ class Probe:
 
 def ssl_context_for_probes(authorities: Iterable[Ca], pair: TlsKeyMaterial) -> ssl.SSLContext:
     """Return a context that trusts only these CAs, and presents `pair` as its client certificate."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = outgoing_context(ca_pem=b"".join(ca.pem for ca in authorities).decode())
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as members do
     context.set_alpn_protocols(["h2", "http/1.1"])
-    context.load_verify_locations(cadata=b"".join(ca.pem for ca in authorities).decode())
     load_key_pair(context, pair.certificate, pair.key)
     return context
 

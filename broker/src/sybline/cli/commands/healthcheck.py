@@ -6,12 +6,12 @@ request has no secrets and a probe has to work during certificate rotation.
 
 import argparse
 import http.client
-import ssl
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import host_for_local_clients
 from sybline.cli.arguments import add_command, add_settings_arguments, load_settings_or_report, seconds
+from sybline.tls.outgoing import outgoing_context
 
 if TYPE_CHECKING:  # parsing `--help` needs none of it
     from sybline.config.settings import Settings
@@ -63,7 +63,7 @@ def _probe(settings: "Settings", timeout_s: float) -> str:
     """Return why the member is not alive, or an empty string if it is."""
     host, port = host_for_local_clients(settings.listen.host), settings.listen.http_port
     connection = (
-        http.client.HTTPSConnection(host, port, timeout=timeout_s, context=_unverified_context())
+        http.client.HTTPSConnection(host, port, timeout=timeout_s, context=outgoing_context(verify=False))
         if settings.tls.enabled
         else http.client.HTTPConnection(host, port, timeout=timeout_s)
     )
@@ -76,10 +76,3 @@ def _probe(settings: "Settings", timeout_s: float) -> str:
     finally:
         connection.close()
     return "" if response.status == http.client.OK else f"{_PATH} of port {port}: {body}"
-
-
-def _unverified_context() -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context

@@ -6,7 +6,6 @@ child's output is appended to its log file. This module knows nothing about sett
 
 import asyncio
 import signal
-import ssl
 import sys
 import urllib.error
 import urllib.request
@@ -17,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from sybline.errors import REMOVED
+from sybline.tls.outgoing import outgoing_context
 
 MEMBERS_TO_LOSE_ONE = 3  # the others are still a majority
 READY_S = 60.0
@@ -239,7 +239,7 @@ class MemberSupervisor:
 
 def _why_not_ready(url: str, ca_path: Path | None) -> str:
     """Probe a readiness URL. Return the reason why the member is not ready, or an empty string if it is."""
-    trust = None if ca_path is None else ssl.create_default_context(cafile=ca_path)
+    trust = None if ca_path is None else outgoing_context(ca_file=ca_path)
     no_proxy = urllib.request.ProxyHandler({})  # the member is on this machine
     opener = urllib.request.build_opener(no_proxy, urllib.request.HTTPSHandler(context=trust))
     try:

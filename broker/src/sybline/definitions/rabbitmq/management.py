@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
@@ -19,8 +19,8 @@ import msgspec
 from sybline.conventions.exchange_kinds import DELAYED_TYPE
 from sybline.definitions.file import FILE_BYTES_MAX, check_size
 from sybline.definitions.model import InvalidDefinitions
+from sybline.tls.outgoing import outgoing_context
 
-_Entry = TypeVar("_Entry")
 _CONNECTION_COLUMNS: Final = "vhost,user,protocol"
 _DELIVERY_LIMIT_DEFAULT: Final = 20  # of a quorum queue, from RabbitMQ 4 on
 _ADVICE: Final = {
@@ -146,7 +146,7 @@ class QueuesAndConnections:
 
 def _load_tls(side: str, ca: Path | None, certificate: Path | None) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cafile=ca)
+        context = outgoing_context(ca_file=ca)
     except OSError as error:
         raise InvalidDefinitions(f"--{side}-ca {ca}: {error.strerror}") from error
     try:
@@ -265,7 +265,7 @@ class ManagementApi:
         wanted = overview.node, "amqp/ssl" if self.has_tls else "amqp"
         return next((each.port for each in overview.listeners if (each.node, each.protocol) == wanted), None)
 
-    def _get_json(self, path: str, kind: type[_Entry]) -> _Entry:
+    def _get_json[Entry](self, path: str, kind: type[Entry]) -> Entry:
         try:
             return msgspec.json.decode(self._get(path), type=kind)
         except (msgspec.DecodeError, RecursionError) as error:
