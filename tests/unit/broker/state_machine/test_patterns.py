@@ -1,5 +1,6 @@
 """The matcher of permissions and policies. `make test SUITE=amqp ONLY=permissions` compares it with Erlang's."""
 
+import hashlib
 import random
 import re
 import sys
@@ -10,6 +11,7 @@ import pytest
 from sybline import limits
 from sybline.state_machine import commands, versions
 from sybline.state_machine.patterns import version4
+from sybline.state_machine.patterns.lower_case import to_lower_case
 from sybline.state_machine.patterns.matcher import compile_pattern
 from tests.support.expressions import random_expression, random_name
 from tests.support.replicas import Replicas
@@ -121,3 +123,19 @@ def test_policy_keeps_legacy_regex_semantics_after_an_upgrade_until_it_is_modifi
     put(1)
     replicas.declare("ö")
     assert min(replicas.stats(name).size for name in "üö") > 1
+
+
+def test_legacy_regex_ignores_no_case_that_python_3_12_does_not_know() -> None:
+    capital, small = "\ua7cb", "\u0264"  # They are a pair from Unicode 16 on.
+    matches = version4.compile_pattern(f"(?i)Ä{capital}").matches
+    assert (matches(f"ä{capital}"), matches(f"ä{small}")) == (True, False)
+
+
+@pytest.mark.slow
+def test_lower_case_of_every_character_and_of_a_sigma_beside_it_is_that_of_python_3_12() -> None:
+    """The digest is that of `str.lower` there. If a newer Python fails, add its new characters to the table."""
+    digest = hashlib.sha256()
+    for code in range(sys.maxunicode + 1):
+        text = "{0}\u03a3 A{0}\u03a3 A\u03a3{0} A\u03a3{0}A".format(chr(code))
+        digest.update(to_lower_case(f" {text}" if code else text).encode(errors="surrogatepass"))
+    assert digest.hexdigest()[:16] == "7aba7fc5fffc1248"

@@ -12,6 +12,7 @@ from typing import Final
 from pydantic_core import SchemaError, SchemaValidator, core_schema
 
 from sybline.state_machine.patterns import matcher
+from sybline.state_machine.patterns.lower_case import to_lower_case
 from sybline.state_machine.patterns.matcher import NamePattern
 
 _REPETITIONS_MAX: Final = 255  # The sum of all counts. No name is longer.
@@ -43,7 +44,7 @@ def compile_pattern(expression: str) -> NamePattern:
     searches = [(_compile(part, ignores_case=ignores_case), wanted) for part, wanted in _split_lookaheads(atoms)]
 
     def matches(name: str) -> bool:
-        name = name.lower() if ignores_case else name
+        name = to_lower_case(name) if ignores_case else name
         return all(search(name) is wanted for search, wanted in searches)
 
     return NamePattern(matches, len(atoms) + repetitions + _SEARCH_WEIGHT * len(searches))
@@ -79,7 +80,7 @@ def _nesting_depths(atoms: list[str]) -> list[int]:
 def _compile(atoms: list[str], *, ignores_case: bool) -> Callable[[str], bool]:
     if any(atom not in _ESCAPES and _UNSUPPORTED.fullmatch(atom) for atom in atoms):
         raise ValueError("flags, backreferences, Unicode classes and lookaround, except after `^`, are not supported")
-    pattern = "".join(_ESCAPES.get(atom) or (atom.lower() if ignores_case else atom) for atom in atoms)
+    pattern = "".join(_ESCAPES.get(atom) or (to_lower_case(atom) if ignores_case else atom) for atom in atoms)
     try:
         return SchemaValidator(core_schema.str_schema(pattern=pattern, regex_engine="rust-regex")).isinstance_python
     except SchemaError as error:
