@@ -234,6 +234,24 @@ def test_leftover_self_signed_secret_is_not_mistaken_for_one_issued_by_cert_mana
     assert reconcile_once(kube)["TLSReady"]["reason"] != "CertificateMissing"
 
 
+@pytest.mark.parametrize(
+    ("ready", "issuer", "common_name"),
+    [("True", "shop", None), ("False", "shop", "orders.shop.svc"), ("True", "vault", "orders.shop.svc")],
+)
+def test_certificate_of_an_earlier_operator_gets_a_common_name_unless_it_works_without(
+    kube: Kube, ready: str, issuer: str, common_name: str | None
+) -> None:
+    """cert-manager issues a new certificate for each change."""
+    order = "/apis/cert-manager.io/v1/namespaces/shop/certificates/orders"
+    kube.objects[CLUSTER]["spec"] = {"tls": {"mode": "CertManager", "issuerRef": {"name": "shop"}}}
+    reconcile_once(kube)
+    del kube.objects[order]["spec"]["commonName"]
+    kube.objects[order]["status"] = {"conditions": [{"type": "Ready", "status": ready}]}
+    kube.objects[CLUSTER]["spec"]["tls"]["issuerRef"]["name"] = issuer
+    reconcile_once(kube)
+    assert kube.objects[order]["spec"].get("commonName") == common_name
+
+
 def grow(kube: Kube) -> None:
     """Ask for a larger disk than the first pod has."""
     settle(kube)

@@ -16,6 +16,7 @@ REQUEST_ANNOTATION: Final = "sybline.io/rotate-ca"
 # On the Secret that pods mount: when a CA was last added, or came into use.
 SINCE_ANNOTATION: Final = "sybline.io/trusted-since"
 _TLS_TYPE: Final = "kubernetes.io/tls"
+_COMMON_NAME_BYTES_MAX: Final = 64  # RFC 5280. The name of a Service always fits.
 
 
 def host_names(wanted: Wanted) -> list[str]:
@@ -71,11 +72,11 @@ def client_ca(wanted: Wanted, bundle: bytes) -> Json:
     }
 
 
-def certificate(wanted: Wanted) -> Json:
-    """Return the Certificate that requests a certificate from cert-manager."""
+def certificate(wanted: Wanted, found: Json | None = None) -> Json:
+    """Return the Certificate that requests a certificate from cert-manager. `found` is the stored one."""
     tls, names = wanted.spec.tls, wanted.names
     assert tls.issuer_ref is not None
-    hosts = host_names(wanted)
+    hosts, issuer = host_names(wanted), tls.issuer_ref.model_dump()
     addresses = [host for host in hosts if _is_ip_address(host)]
     return {
         "apiVersion": CERTIFICATE_API,
@@ -85,7 +86,8 @@ def certificate(wanted: Wanted) -> Json:
             "secretName": names.issued_secret,
             # The Secret has no owner, and stays until it is deleted by its label.
             "secretTemplate": with_user_metadata({"labels": names.labels}, wanted.spec.common_metadata),
-            "issuerRef": tls.issuer_ref.model_dump(),
+            "issuerRef": issuer,
+            **({} if _works_without_subject(found, issuer) else {"commonName": _common_name(wanted)}),
             "dnsNames": [host for host in hosts if not _is_ip_address(host)],
             **({"ipAddresses": addresses} if addresses else {}),
             "uris": [names.peer_identity],
@@ -95,6 +97,27 @@ def certificate(wanted: Wanted) -> Json:
             "usages": ["digital signature", "server auth", "client auth"],
         },
     }
+
+
+def _common_name(wanted: Wanted) -> str:
+    """Return one of the DNS names, because Vault and Venafi reject a request without a subject.
+
+    The bare name comes last: no client certificate can log in with the members' common name, and a user may have it.
+    """
+    names = wanted.names
+    choices = names.client_host, f"{names.client_service}.{names.namespace}", names.client_service
+    return next(each for each in choices if len(each) <= _COMMON_NAME_BYTES_MAX)
+
+
+def _works_without_subject(found: Json | None, issuer: Json) -> bool:
+    """Return whether this issuer has signed an earlier operator's Certificate, which has no common name.
+
+    Adding one would replace a working certificate, and the issuer's policy might deny the new request.
+    """
+    if found is None or "commonName" in found["spec"] or found["spec"].get("issuerRef") != issuer:
+        return False
+    conditions = found.get("status", {}).get("conditions", [])
+    return any((each.get("type"), each.get("status")) == ("Ready", "True") for each in conditions)
 
 
 def _secret(wanted: Wanted, name: str, data: dict[str, str], annotations: dict[str, str]) -> Json:

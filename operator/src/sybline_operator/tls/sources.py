@@ -70,7 +70,8 @@ class Source:
         match tls.mode:
             case "CertManager":
                 if may_write:
-                    apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
+                    body = certificates.certificate(self._wanted, self._get_certificate())
+                    apply_if_changed(self._api, self._wanted.names, body)
                 return SourceKeyMaterial(self._from_cert_manager())
             case "Secret":
                 return SourceKeyMaterial(
@@ -114,16 +115,15 @@ class Source:
             raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return material
 
+    def _get_certificate(self) -> Json | None:
+        names = self._wanted.names
+        return self._api.get(
+            certificates.CERTIFICATE_API, certificates.CERTIFICATE_KIND, names.namespace, names.certificate
+        )
+
     def _certificate_status(self) -> str:
         """Return cert-manager's message about our Certificate."""
-        names = self._wanted.names
-        found = self._api.get(
-            certificates.CERTIFICATE_API,
-            certificates.CERTIFICATE_KIND,
-            names.namespace,
-            names.certificate,
-        )
-        if found is None:
+        if (found := self._get_certificate()) is None:
             return "its Certificate does not exist"
         conditions = found.get("status", {}).get("conditions", [])
         said = [c.get("message", "") for c in conditions if c.get("status") == "False"]

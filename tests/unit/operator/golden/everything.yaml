@@ -1222,6 +1222,7 @@ metadata:
     name: orders
     uid: 0b6e0c9e-0000-4000-8000-000000000000
 spec:
+  commonName: orders.shop.svc
   dnsNames:
   - orders.shop.svc
   - orders.shop.svc.cluster.local

@@ -1,5 +1,6 @@
 """How pods get their certificates: one Secret, mounted whole, whose content is no part of the pod template."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -91,3 +92,12 @@ def test_cert_manager_secret_has_the_cluster_label() -> None:
     """It has no owner, and stays until a user deletes it."""
     order = certificates.certificate(wanted(tls={"mode": "CertManager", "issuerRef": {"name": "ca"}}))
     assert order["spec"]["secretTemplate"]["labels"].items() >= NAMES.selector.items()
+
+
+@pytest.mark.parametrize(("length", "suffixes"), [(29, 2), (30, 1), (33, 1), (34, 0)])
+def test_common_name_is_the_longest_of_three_dns_names_that_fits(length: int, suffixes: int) -> None:
+    desired = wanted(tls={"mode": "CertManager", "issuerRef": {"name": "ca"}})
+    names = replace(desired.names, cluster="c" * 30, namespace="n" * length)
+    spec = certificates.certificate(replace(desired, names=names))["spec"]
+    assert spec["commonName"] == ".".join([names.cluster, names.namespace, "svc"][: suffixes + 1])
+    assert spec["commonName"] in spec["dnsNames"]
