@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from functools import cache
 from types import MappingProxyType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import ParseDict, ParseError
@@ -29,7 +29,6 @@ from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import mq_pb2
 
-M = TypeVar("M", bound=Message)
 # A batch of tiny messages has more values than any other request: three in 30 bytes.
 _BATCH_BYTES_PER_VALUE_MIN: Final = 8
 _BATCH_VALUES_MAX: Final = 1_000_000
@@ -79,7 +78,7 @@ def parse_json_body(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     return parsed
 
 
-def read_message(
+def read_message[M: Message](
     body: bytes, message: M, in_path: Mapping[str, str] = MappingProxyType({}), warnings: list[str] | None = None
 ) -> M:
     """Parse a JSON request body into the protobuf `message`, and return it.
@@ -233,17 +232,21 @@ def _matches_field_type(field: Any, value: Any) -> bool:
 
 
 def _check_base64(value: Any, place: str) -> str:
-    """Validate base64 (standard or URL-safe, padded or not), and return it without line breaks."""
+    """Validate base64 (standard or URL-safe, padded or not), and return it URL-safe and without line breaks.
+
+    protobuf decodes it as URL-safe. There, Python warns of `+` and `/`, and a later version will drop them.
+    """
     if isinstance(value, str) and value.isascii():
         text = _strip_line_breaks(value)
         alphabet = b"-_" if "-" in text or "_" in text else None
+        standard = text.replace("-", "+").replace("_", "/")  # With `alphabet`, Python would warn of a mixed value.
         try:
-            encoded = base64.b64encode(base64.b64decode(text + "==", alphabet), alphabet).decode()
+            encoded = base64.b64encode(base64.b64decode(standard + "=="), alphabet).decode()
         except ValueError:
             pass
         else:
             if text in (encoded, encoded.rstrip("=")):
-                return text
+                return text.replace("+", "-").replace("/", "_")
     raise _invalid_value(
         place, "base64; to publish plain text, use /broker/submit" if place.endswith("data") else "base64"
     )
