@@ -17,6 +17,7 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
+        self.suggest_on_error = True  # Python 3.14 has it off by default.
         self.register("type", None, parse_text)
         self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
         self.deferred: Callable[[Parser], None] | None = None  # what adds its arguments, until they are added
@@ -66,18 +67,14 @@ class Parser(argparse.ArgumentParser):
             action.choices[value[0]].repeated = self.repeated
         return value
 
-    def _check_value(self, action: argparse.Action, value: Any) -> None:
-        """Suggest the closest choice. A long list of commands is left to --help."""
-        if action.choices is not None and value not in action.choices:
-            choices = [*map(str, action.choices)]
-            listed = "" if self.sections else f" (choose from {', '.join(map(repr, choices))})"
-            raise argparse.ArgumentError(action, f"invalid choice: {value!r}{_suggest(str(value), choices) or listed}")
-
     def error(self, message: str) -> NoReturn:
         """Print one line of usage and an error that shows no password, and exit."""
-        formatter = self.formatter_class(prog=f"{self.prog} [OPTIONS]")
+        self.color = False  # argparse would choose colours by the standard output, but this goes to standard error.
+        formatter = self._get_formatter()
         formatter.add_usage(None, self._get_positional_actions(), [])
-        usage = " ".join(formatter.format_help().split())
+        usage = " ".join(formatter.format_help().split()).replace(self.prog, f"{self.prog} [OPTIONS]", 1)
+        if self.sections:  # The long list of commands is left to --help.
+            message = message.partition(" (choose from ")[0]
         text = escape_controls(redact_secrets(message, self._words))
         self.exit(2, f"{usage}  (see --help)\n{self.prog}: error: {text}\n")
 
@@ -100,7 +97,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def _suggest(word: str, known: Iterable[str]) -> str:
-    """The dashes would make all flags look alike."""
+    """Suggest a flag, which argparse does not do. The dashes would make all flags look alike."""
     by_bare_name = {each.lstrip("-"): each for each in known}
     close = get_close_matches(word.lstrip("-"), by_bare_name, n=1, cutoff=0.7) if word else []
     return f"; did you mean {by_bare_name[close[0]]}?" if close else ""

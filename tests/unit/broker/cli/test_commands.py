@@ -222,3 +222,34 @@ def test_broken_pipe_ends_any_command_silently(tmp_path: Path) -> None:
                 cwd=tmp_path,
             )
         assert (done.returncode, done.stderr) == (NO_READER_STATUS, "")
+
+
+@pytest.fixture
+def forced_colours(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHON_COLORS", "1")  # It overrides NO_COLOR and the kind of terminal.
+
+
+@pytest.mark.usefixtures("forced_colours")
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_completion_script_has_no_colours(shell: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["completion", shell]) == 0
+    assert capsys.readouterr().out.count("\x1b") == 0
+
+
+@pytest.mark.usefixtures("forced_colours")
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("queus", "sybline: error: argument COMMAND: invalid choice: 'queus', maybe you meant 'queues'?"),
+        ("zzz", "sybline: error: argument COMMAND: invalid choice: 'zzz'"),
+        ("members list nix", "sybline members list: error: unrecognized arguments: nix"),
+    ],
+)
+def test_usage_error_has_no_colours_and_no_long_list_of_commands(
+    line: str, error: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(line.split())
+    usage, found = capsys.readouterr().err.splitlines()
+    assert usage.startswith(f"usage: {error.partition(':')[0]} [OPTIONS]")
+    assert ("\x1b" in usage, found) == (False, error)

@@ -247,10 +247,10 @@ def test_help_has_each_command_under_one_heading_and_begins_with_jobs():
 @pytest.mark.parametrize(
     ("line", "hint"),
     [
-        ("queus", "did you mean queues?"),
-        ("jobs retyr", "did you mean retry?"),
+        ("queus", "maybe you meant 'queues'?"),
+        ("jobs retyr", "maybe you meant 'retry'?"),
         ("jobs list --tennant=a", "did you mean --tenant?"),
-        ("jobs list --state faild", "did you mean failed?"),
+        ("jobs list --state faild", "maybe you meant 'failed'?"),
         ("queues peek q --state failed", "use --job-state failed"),
         ("queues update q --rate-limit fast", "a rate such as 100/m"),
         ("jobs --vhost a cancel --all", "put the options after the command cancel"),

@@ -27,18 +27,20 @@ def run(arguments: argparse.Namespace) -> int:
     import shtab
 
     parser = arguments.build_parser()
-    for action in _list_actions(parser):
-        if action.metavar in ("FILE", "DIR"):
-            kind = shtab.FILE if action.metavar == "FILE" else shtab.DIRECTORY
-            action.complete = kind  # type: ignore[attr-defined]  # shtab looks for this attribute
+    for command in _list_parsers(parser):
+        command.color = False  # shtab copies the help texts into the script as argparse formats them.
+        for action in command._actions:
+            if action.metavar in ("FILE", "DIR"):
+                kind = shtab.FILE if action.metavar == "FILE" else shtab.DIRECTORY
+                action.complete = kind  # type: ignore[attr-defined]  # shtab looks for this attribute
     print(shtab.complete(parser, arguments.shell))
     return 0
 
 
-def _list_actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
-    """Yield the arguments of all commands."""
+def _list_parsers(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
+    """Yield a parser, and those of all its commands."""
+    yield parser
     for action in parser._actions:  # argparse has no public way to them
-        yield action
         if isinstance(action, argparse._SubParsersAction):
             for command in action.choices.values():
-                yield from _list_actions(command)
+                yield from _list_parsers(command)
