@@ -14,20 +14,6 @@ from typing import Any
 from tests.support.cluster import ROOT, SYBLINE
 from tests.support.needs import missing
 
-FIRST = "f907183"  # the first release: version 1 of all formats
-SECOND = "c3159fd4"  # 0.2.0: version 2 of the state
-THIRD = "d3358dd7"  # 0.3.0: version 3 of the state, and the first backup format
-FOURTH = "10476805"  # 0.4.0: version 4 of the state, and encrypted backups
-FIFTH = "da3cbe44"  # 0.5.0: version 5 of the state
-SIXTH = "93a1310a"  # 0.6.0: version 6 of the state, and mirrors
-SEVENTH = "47d3482f"  # 0.7.0: version 7 of the state
-EIGHTH = "3cdee376"  # 0.8.0: version 8 of the state
-NINTH = "3406f906"  # 0.9.0: version 9 of the state
-TENTH = "2a800be87"  # 0.10.0: version 10 of the state
-ELEVENTH = "89f4142b9"  # 0.11.0: version 11 of the state
-BY_STATE_VERSION = dict(
-    enumerate((FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH), start=1)
-)
 LATEST = "89f4142b9"  # 0.11.0
 LATEST_VERSION = 11  # of its state
 PYTHON = "3.12"  # of its images
@@ -61,11 +47,6 @@ class Release:
 
 
 THIS = Release(SYBLINE)
-
-
-def since(version: int) -> list[str]:
-    """Return the releases with this state version or a later one, oldest first."""
-    return [commit for at, commit in BY_STATE_VERSION.items() if at >= version]
 
 
 def installed(commit: str = LATEST) -> Release:

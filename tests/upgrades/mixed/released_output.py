@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from sybline.v1 import admin_pb2
+from tests.support import stored_releases
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster
-from tests.support.first_release import unpack_member
 from tests.support.releases import LATEST_VERSION, Release, installed
 from tests.support.waiting import wait_until
 
@@ -52,8 +52,10 @@ def probe_keys(cluster: Cluster, commands: Release) -> dict[str, set[str]]:
     """Return the keys by source, for the command line of a release and a new cluster of one member."""
     member = cluster[1]
     ports = (member.grpc_port, member.http_port, member.management_port)
+    manifest = stored_releases.load(stored_releases.since(LATEST_VERSION)[0])
+    stopped = manifest.unpack(stored_releases.MEMBERS, cluster.directory / "stopped") / "member-1"
     printed = subprocess.run(
-        [commands.python, "-P", _PROBE, *map(str, ports), unpack_member(cluster.directory / "stopped")],
+        [commands.python, "-P", _PROBE, *map(str, ports), stopped],
         cwd=cluster.directory,
         env={"PATH": os.environ["PATH"], "HOME": str(cluster.directory), "SYB_PASSWORD": ADMIN_PASSWORD},
         stdin=subprocess.DEVNULL,
