@@ -78,11 +78,11 @@ class Parser(argparse.ArgumentParser):
         text = escape_controls(redact_secrets(message, self._words))
         self.exit(2, f"{usage}  (see --help)\n{self.prog}: error: {text}\n")
 
-    def format_help(self) -> str:
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         """List the commands under their headings, if the parser has `sections`."""
         if not self.sections:
-            return super().format_help()
-        formatter = self._get_formatter()
+            return super().format_help(formatter) if formatter else super().format_help()  # Python 3.14 takes none.
+        formatter = formatter or self._get_formatter()
         formatter.add_usage(self.usage, self._actions, [])
         formatter.add_text(self.description)
         [commands] = (each for each in self._actions if isinstance(each, argparse._SubParsersAction))

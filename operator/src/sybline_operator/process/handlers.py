@@ -129,7 +129,7 @@ async def log_in(memo: Memo, **asked: Any) -> kopf.AiohttpSession | None:
         log.warning("login_begins_anew")
         await asyncio.sleep(limits.WATCH_RESTART_S)
     found = await asyncio.to_thread(kopf.login_via_client, **asked)
-    return found and kopf.AiohttpSession(server=found.server, aiohttp_session=_new_session(found))
+    return None if found is None else kopf.AiohttpSession(server=found.server, aiohttp_session=_new_session(found))
 
 
 def _new_session(login: kopf.ConnectionInfo) -> aiohttp.ClientSession:
