@@ -126,7 +126,7 @@ def build(name: str, root: Path) -> Example:
     shutil.copytree(
         ROOT / "docs/examples" / name, directory, ignore=shutil.ignore_patterns("node_modules", "target", "sybline")
     )
-    (main,) = (path for path in directory.rglob("*.*") if ADDRESSES in path.read_text(encoding="utf-8"))
+    (main,) = (path for path in directory.rglob("*") if path.is_file() and ADDRESSES.encode() in path.read_bytes())
     main.write_text(main.read_text(encoding="utf-8").replace(ADDRESSES, f"127.0.0.1:{port}"), encoding="utf-8")
     ledger, build_ledger, _ = LEDGERS[name]
     shutil.copy(Path(__file__).parent / "ledger" / Path(ledger).name, directory / ledger)
@@ -169,6 +169,7 @@ async def test_example_program_handles_each_message_once_despite_a_lost_confirm_
     assert len(set(re.findall(r"^handled order (\d+)", program.text, flags=re.MULTILINE))) == 100
     assert re.search(r"^handled reminder .*customer.*acme", program.text, flags=re.MULTILINE)
     assert "the confirm was lost" in program.text
+    assert "warning" not in program.text.lower()
 
 
 async def list_consumers(root: Client) -> list[queues_pb2.Consumer]:
