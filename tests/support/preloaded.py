@@ -24,6 +24,7 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 PROGRAM: Final = Path(sys.executable).with_name("sybline")
 CHEAP_COST_N: Final = 2  # of scrypt: tests log in often
 SMALL_FILES: Final = "TESTS_SMALL_FILES"  # With this variable, a forked member compacts its log within seconds.
+CLOCK_SHIFT_MS: Final = "TESTS_CLOCK_SHIFT_MS"  # A fork adds this variable to its wall clock.
 _SEGMENT_BYTES: Final = 128 * 1024
 
 
@@ -94,6 +95,12 @@ def _shrink_files() -> None:
     importlib.import_module("sybline.state_machine.streams.history").SEGMENT_RUNS = 32
 
 
+def _shift_clock(shift_ms: int) -> None:
+    clock = importlib.import_module("sybline.clock").SystemClock
+    wall_ms = clock.wall_ms
+    clock.wall_ms = lambda self: wall_ms(self) + shift_ms
+
+
 def _serve_requests(modules: Sequence[str]) -> int:
     """Fork a member for each request. In a member, return its exit status."""
     from sybline.cli.commands.serve import import_member_modules
@@ -126,6 +133,8 @@ def _serve_requests(modules: Sequence[str]) -> int:
         os.chdir(directory)
         os.environ.clear()
         os.environ.update(environment)
+        if shift_ms := environment.get(CLOCK_SHIFT_MS):
+            _shift_clock(int(shift_ms))
         if shim := environment.get("LD_PRELOAD"):
             ctypes.CDLL(shim).read_environment()
         for stream, path in enumerate((os.devnull, out, err)):

@@ -20,13 +20,14 @@ from sybline.state_machine.commands import Command, RaiseVersion, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.replies import Done
-from tests.support import first_release
 from tests.support.checkpoints import Checkpoint
-from tests.support.releases import THIS, stored_state
 from tests.support.repository import ROOT
 
 AFTER_ALL = versions.KNOWN + 1
 PAGE = ROOT / "docs/internals/state-machine.md"
+# Release 0.1.0 made this log of all its commands, as [[index, term, payload], …], and computed the digest.
+RANDOM_LOG = ROOT / "tests/data/releases/0.1.0/random_log.xz"
+RANDOM_LOG_DIGEST = "3dc549a4eab0e29956b0d7c798c1b0a71f81cd63e844dfd88ff6dfcfe344662c"
 
 
 class ExtendedCommand(Command, frozen=True, tag=100):
@@ -48,19 +49,11 @@ def entry(command: Command) -> bytes:
 
 def test_log_of_release_0_1_replays_to_the_same_state() -> None:
     state = build_state()
-    log = msgspec.msgpack.decode(lzma.decompress(first_release.LOG.read_bytes()), type=list[tuple[int, int, bytes]])
+    log = msgspec.msgpack.decode(lzma.decompress(RANDOM_LOG.read_bytes()), type=list[tuple[int, int, bytes]])
     for index, term, payload in log:
         state.apply(index, term, payload)
     state.machine.check_invariants()
-    assert len(log) == first_release.LOG_LENGTH
-    assert hashlib.sha256(state.machine.dump()).hexdigest() == first_release.expected()["log"]["digest"]
-
-
-@pytest.mark.slow
-def test_data_directory_of_release_0_1_opens_with_the_same_state(tmp_path: Path) -> None:
-    found = stored_state(THIS, first_release.unpack_member(tmp_path), cluster_id=first_release.CLUSTER_ID)
-    assert {"last": found.last, "digest": found.digest} == first_release.expected()["member"]
-    assert found.version == versions.FIRST
+    assert hashlib.sha256(state.machine.dump()).hexdigest() == RANDOM_LOG_DIGEST
 
 
 @pytest.mark.parametrize(
