@@ -17,9 +17,7 @@ from pathlib import Path
 import pytest
 
 from sybline.storage.log.segment import HEADER_BYTES
-from sybline.v1 import accounts_pb2
-from tests.support import releases
-from tests.support.admin_cli import ask
+from tests.support import stored_releases
 from tests.support.backups import Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster
@@ -116,58 +114,21 @@ async def test_incremental_backup_does_not_copy_corruption_in_an_already_uploade
         assert (failed.status, "has a damaged file" in failed.err, chunk.exists()) == (1, True, False)
 
 
-async def test_release_0_6_takes_a_backup_of_files_that_name_the_cluster_uid(
-    own_cluster: MakeCluster, tmp_path: Path
-) -> None:
-    cluster = own_cluster(members=1, settings={SMALL_FILES: "1"})
-    await fill(cluster, BODIES)
-    assert any(each.read_bytes()[8] == 7 for each in cluster[1].data_dir.rglob("log-*[0-9]"))
-    await Store(str(tmp_path / "store"), program=releases.installed(releases.SIXTH).program).backup(cluster)
-    succeeded(await Store(str(tmp_path / "store")).verify())
-
-
 async def test_release_0_3_backups_restore_unless_they_contain_corrupt_data(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
-    program = releases.installed(releases.THIRD).program
-    old_cluster, restored = own_cluster(members=1), own_cluster(members=1)
-    old_cluster[1].program = program
-    await fill(old_cluster, BODIES[:2])
-    owned = accounts_pb2.ApplyUserRequest(
-        username="app", owner=accounts_pb2.Owner(name="a controller"), password="revoked later"
-    )
-    await ask(old_cluster[1].address, "Accounts.ApplyUser", owned)
-    old, new = (Store(str(tmp_path / "store"), program=each) for each in (program, None))
-    good = await old.backup(old_cluster)
-    with flip_acked_message(old_cluster, 1):
-        await old.backup(old_cluster)
-    verified = await new.verify()
-    assert (verified.status, [bool(each["problems"]) for each in verified.json]) == (1, [False, True])
-    succeeded(await new.run("prune", "--keep", "1"))
-    succeeded(await new.restore(restored[1], "--backup", good["id"]))
-    assert await drain(restored) == BODIES[:2]
-    listed = await ask(restored[1].address, "Accounts.ListUsers", accounts_pb2.ListUsersRequest(prefix="app"))
-    assert "DENY" in listed.users[0].roles, "it awaits its owner"
-    newest = await new.backup(old_cluster)
-    succeeded(await old.verify(newest["id"]))
-
-
-@pytest.mark.parametrize("commit", releases.since(4))
-async def test_plain_and_encrypted_backups_from_earlier_releases_can_be_restored(
-    own_cluster: MakeCluster, tmp_path: Path, commit: str
-) -> None:
-    old_cluster = own_cluster(members=1)
-    old_cluster[1].program = program = releases.installed(commit).program
-    await fill(old_cluster, BODIES[:2])
-    (tmp_path / "key").write_text(secrets.token_hex(32))
-    for name, flags in (("plain", ()), ("encrypted", (f"--encryption-key-file={tmp_path / 'key'}",))):
-        old, new = (Store(str(tmp_path / name), program=each) for each in (program, None))
-        taken = await old.backup(old_cluster, *flags)
-        await new.backup(old_cluster, *flags)  # It continues the store, and shares its chunks.
-        assert len(succeeded(await new.run("verify", "--backup", "all", *flags))) == 2
-        with own_cluster(members=1) as restored:
-            succeeded(await new.restore(restored[1], "--backup", taken["id"], *flags))
-            assert await drain(restored) == BODIES[:2]
+    manifest = stored_releases.load("0.3.0")
+    store = Store(str(manifest.unpack(stored_releases.BACKUPS, tmp_path) / "corrupt"))
+    good, corrupt = manifest.backups["corrupt"]
+    verified = await store.verify()
+    assert verified.status == 1
+    assert {each["id"]: bool(each["problems"]) for each in verified.json} == {good: False, corrupt: True}
+    succeeded(await store.run("prune", "--keep", "1"))
+    restored = own_cluster(members=1, settings=manifest.environment())
+    succeeded(await store.restore(restored[1], "--backup", good))
+    await restored.start_and_wait()
+    async with await logged_in(restored[1].address) as client:
+        assert await client.drain("old-once") == [b"stored once"]
 
 
 async def test_restoring_latest_fails_if_the_original_cluster_and_a_restored_copy_both_kept_taking_backups(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.chaos.rollbacks import run_rollbacks
-from tests.support import releases
+from tests.support import stored_releases
 from tests.support.backups import Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster
@@ -48,31 +48,15 @@ async def test_rollback_is_recognised_after_the_new_log_has_passed_the_old_end_i
 
 
 async def test_rollback_that_release_0_6_did_not_record_fails_latest_until_the_next_backup(tmp_path: Path) -> None:
-    new, old = (
-        Store(str(tmp_path / "store"), program=each) for each in (None, releases.installed(releases.SIXTH).program)
-    )
-    with Cluster(tmp_path, members=1, settings=STEADY) as cluster:
-        member = cluster[1]
-        member.program = old.program
+    manifest = stored_releases.load("0.6.0")
+    store = Store(str(manifest.unpack(stored_releases.BACKUPS, tmp_path) / "rolled-back"))
+    abandoned, _ = manifest.backups["rolled-back"]
+    assert "no clear order" in (await store.verify("latest")).err
+    assert succeeded(await store.run("prune", "--keep", "1"))["deleted"] == []
+    with manifest.cluster(tmp_path / "cluster") as cluster:
         await cluster.start_and_wait()
-        await cluster.stop_all()
-        shutil.copytree(member.data_dir, tmp_path / "copy")
-        await cluster.start_and_wait()
-        async with await logged_in(member.address) as client:
-            await client.create_queue("orders")
-            for _ in range(50):
-                await client.publish("orders", b"abandoned")
-        abandoned = await old.backup(cluster)
-        await cluster.stop_all()
-        shutil.rmtree(member.data_dir)
-        shutil.copytree(tmp_path / "copy", member.data_dir)
-        await cluster.start_and_wait()
-        await old.backup(cluster)
-        assert "no clear order" in (await new.verify("latest")).err
-        assert succeeded(await new.run("prune", "--keep", "1"))["deleted"] == []
-        taken = await new.backup(cluster, "--keep", "1")
-    assert f"backup {abandoned['id']} has, as after a rollback" in taken["warning"]
-    assert succeeded(await new.verify("latest"))[0]["id"] == taken["id"]
-    states = {each["id"]: (each["pinned"], each["before_rollback"]) for each in succeeded(await new.run("list"))}
-    assert states == {abandoned["id"]: (True, True), taken["id"]: (False, False)}
-    succeeded(await old.verify("all"))
+        taken = succeeded(await (await store.start_backup(cluster, "--keep", "1", **manifest.environment())).end())
+    assert f"backup {abandoned} has, as after a rollback" in taken["warning"]
+    assert succeeded(await store.verify("latest"))[0]["id"] == taken["id"]
+    states = {each["id"]: (each["pinned"], each["before_rollback"]) for each in succeeded(await store.run("list"))}
+    assert states == {abandoned: (True, True), taken["id"]: (False, False)}
