@@ -27,10 +27,7 @@ REQUEST_S = 3.0
 class FeatureLoad:
     """The workers of a run. `confirmed`, `refusals` and `history` are what the rounds of faults watch."""
 
-    def __init__(
-        self, publishing: sybline.Broker, consuming: sybline.Broker, seed: int, *, flow_control: bool = True
-    ) -> None:
-        self._has_flow_control = flow_control
+    def __init__(self, publishing: sybline.Broker, consuming: sybline.Broker, seed: int) -> None:
         self._publishing, self._consuming = publishing, consuming
         self._rng = random.Random(seed)
         self._numbers = itertools.count()
@@ -46,16 +43,15 @@ class FeatureLoad:
     def publishers(self) -> list[Coroutine[None, None, None]]:
         """Return the workers that end after `stop_publishing`."""
         steps = [self._route, self._delay, self._expire, self._crowd, self._prioritise, self._ask, self._use_temporary]
-        if self._has_flow_control:
-            steps += [self._exceed_limits, self._pause, self._pause_group, self._repeat_keys, self._repeat_keys]
-            steps += [self._remind, self._send_occurrence, self._send_occurrence]
+        steps += [self._exceed_limits, self._pause, self._pause_group, self._repeat_keys, self._repeat_keys]
+        steps += [self._remind, self._send_occurrence, self._send_occurrence]
         steps.append(lambda: self._publish("single", lane="all"))
         steps += [lambda name=f"g{n}": self._publish("groups", lane=name, group=name) for n in range(GROUPS)]
         return [self._repeat(step) for step in steps]
 
     def consumers(self) -> list[Coroutine[None, None, None]]:
         """Return the workers that run until they are cancelled."""
-        plans = topology.queue_plans(flow_control=self._has_flow_control).items()
+        plans = topology.QUEUES.items()
         return [self._answer(), *(self._consume(queue, plan) for queue, plan in plans for _ in range(plan.consumers))]
 
     def stop_publishing(self) -> None:

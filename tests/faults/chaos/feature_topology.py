@@ -71,16 +71,6 @@ QUEUES = {
     "reminders": QueuePlan({"max_messages": 2}),  # Due messages often find it full.
     "dead": QueuePlan(prefetch=50),
 }
-FLOW_CONTROLLED = (
-    "rated",
-    "fair",
-    "paused",
-    "tenants",
-    "once",
-    "timed",
-    "periodic",
-    "reminders",
-)  # From state version 6 on.
 LATER = "later"  # a delayed exchange
 EXCEPTIONS = {("tenants", "vip"): {"rate_limit": 10, "rate_burst": 3, "max_unacked": 1}}  # By queue and group.
 CROWDED = "crowded"  # a fanout exchange
@@ -89,19 +79,14 @@ REQUESTS = "prices"
 TEMPORARY_OPTIONS = ({"exclusive": True}, {"auto_delete": True}, {"expires_ms": 2_000})
 
 
-def queue_plans(*, flow_control: bool) -> dict[str, QueuePlan]:
-    """Return the queues of a run with or without flow control."""
-    return {name: plan for name, plan in QUEUES.items() if flow_control or name not in FLOW_CONTROLLED}
-
-
-async def declare(broker: sybline.Broker, *, flow_control: bool = True) -> None:
+async def declare(broker: sybline.Broker) -> None:
     """Create all exchanges, queues and bindings."""
     for name in ("dead", "unrouted", "audit", CROWDED):
         await broker.create_exchange(name, "fanout")
     await broker.create_exchange(EVENTS, "topic", alternate="unrouted")
-    for name, plan in queue_plans(flow_control=flow_control).items():
+    for name, plan in QUEUES.items():
         await broker.create_queue(name, max_attempts=0, **plan.options)
-    for (queue, group), options in EXCEPTIONS.items() if flow_control else ():
+    for (queue, group), options in EXCEPTIONS.items():
         await broker.update_group(queue, group, **options)
     await broker.create_queue(REQUESTS, max_attempts=0)
     await broker.bind_exchange("audit", "#.paid.*", exchange=EVENTS)

@@ -1,29 +1,23 @@
-"""Mixed-version clusters: rolling upgrade and rollback under load."""
+"""Members of the last release beside this tree's: a rolling upgrade, and a rollback, under load."""
 
 import asyncio
 from collections.abc import Callable
 
-import grpc
 import pytest
 
 import sybline
+from sybline.state_machine import versions
+from sybline.v1.exchanges_pb2 import CreateExchangeRequest
 from tests.faults.chaos import feature_topology
 from tests.faults.chaos.feature_load import FeatureLoad
+from tests.support.admin_cli import ask
 from tests.support.checker import check
-from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.releases import (
-    FIRST,
-    SECOND,
-    THIS,
-    Release,
-    StoredState,
-    installed,
-    since,
-    stored_state,
-)
-from tests.support.streams import frame, publish_frame, routed_frame, stream
+from tests.support.preloaded import SMALL_FILES
+from tests.support.releases import LATEST_VERSION, THIS, Release, StoredState, installed, stored_state
+from tests.support.repairs import connect
+from tests.support.stored_releases import has_compressed_record
 from tests.support.upgrades import membership, replace_program, wait_for_newest_version
 from tests.support.waiting import HANG_S, wait_for, wait_until
 
@@ -46,27 +40,32 @@ async def states(cluster: Cluster, releases: dict[int, Release]) -> dict[int, St
     return {member: each if each.last == last else await state(member, last) for member, each in found.items()}
 
 
-async def test_upgrade_from_release_0_1_and_rollback_work_under_load(own_cluster: Callable[..., Cluster]) -> None:
-    first = await asyncio.to_thread(installed, FIRST)
+async def test_upgrade_from_the_last_release_and_rollback_lose_nothing_under_load(
+    own_cluster: Callable[..., Cluster],
+) -> None:
+    earlier = await asyncio.to_thread(installed)
     cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}"})
     for member in cluster.members.values():
-        member.program = first.program
+        member.program = earlier.program
     await cluster.start_and_wait()
 
     async with running_load(Load(cluster.addresses, LIGHT, SEED)) as load:
         for member in (1, 2):
             await replace_program(cluster, member, THIS)
 
-        async def held_back_by_the_last() -> bool:
+        async def is_held_back() -> bool:
             seen = await membership(cluster, 1)
             because = seen.state_version_held_back_because
-            return (seen.state_version, because) == (1, "member 3 (member-3) runs an earlier version of Sybline")
+            return (seen.state_version, because) == (
+                LATEST_VERSION,
+                "member 3 (member-3) runs an earlier version of Sybline",
+            )
 
-        await wait_until(held_back_by_the_last, what="the version stays, because of the member that is not upgraded")
-        await replace_program(cluster, 1, first)
-        mixed = await states(cluster, {1: first, 2: THIS, 3: first})
+        await wait_until(is_held_back, what="the version stays, because of the member that is not upgraded")
+        await replace_program(cluster, 1, earlier)
+        mixed = await states(cluster, {1: earlier, 2: THIS, 3: earlier})
         assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
-        assert {state.version for state in mixed.values()} == {1}
+        assert {state.version for state in mixed.values()} == {LATEST_VERSION}
 
         await cluster.restart()
         for member in (1, 3):
@@ -79,54 +78,26 @@ async def test_upgrade_from_release_0_1_and_rollback_work_under_load(own_cluster
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
     print(f"seed {SEED}: {report.summary()}")
-    await assert_rollback_fails(cluster, first)
+    await assert_rollback_fails(cluster, earlier)
 
 
-async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster: Callable[..., Cluster]) -> None:
-    second = await asyncio.to_thread(installed, SECOND)
-    cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}"})
-    for member in cluster.members.values():
-        member.program = second.program
-    await cluster.start_and_wait()
-    async with running_load(Load(cluster.addresses, LIGHT, SEED)) as load:
-        for member, release in ((1, THIS), (2, THIS), (1, second)):
-            await replace_program(cluster, member, release)
-        mixed = await states(cluster, {1: second, 2: THIS, 3: second})
-        assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
-        assert {state.version for state in mixed.values()} == {2}
-        await cluster.restart()
-        for member in (1, 3):
-            await replace_program(cluster, member, THIS)
-        await wait_for_newest_version(cluster)
-        await load.stop()
-        await load.log_out()
-        drained = await load.drain(quiet_s=1.0)
-    report = check(load.history, drained=drained, lease_s=LIGHT.lease_s)
-    assert report.is_clean, f"seed {SEED}: {report}"
-    assert load.confirmed > 0
-    await assert_rollback_fails(cluster, second)
-
-
-@pytest.mark.parametrize(("version", "commit"), list(enumerate(since(3), 3)))
 async def test_mixed_version_members_have_the_same_state_digest_with_all_delivery_features_in_use(
-    own_cluster: Callable[..., Cluster], commit: str, version: int
+    own_cluster: Callable[..., Cluster],
 ) -> None:
-    earlier = await asyncio.to_thread(installed, commit)
+    earlier = await asyncio.to_thread(installed)
     cluster = own_cluster()
     cluster[1].program = earlier.program
     await cluster.start_and_wait()
-
-    async def has_features() -> bool:
-        return (await membership(cluster, 2)).state_version == version
-
-    await wait_until(has_features, what=f"state version {version}")
     login = {"username": ADMIN, "password": ADMIN_PASSWORD, "timeout": HANG_S}
     async with (
         sybline.connect(cluster[2].address, **login) as publishing,
         sybline.connect(cluster[1].address, **login) as consuming,
     ):
-        await feature_topology.declare(publishing, flow_control=False)
-        load = FeatureLoad(publishing, consuming, SEED, flow_control=False)
+        await feature_topology.declare(publishing)
+        delayed = CreateExchangeRequest(name=feature_topology.LATER, kind="EXCHANGE_KIND_FANOUT", delayed=True)
+        await ask(cluster[2].address, "Exchanges.CreateExchange", delayed)
+        await publishing.bind("reminders", exchange=feature_topology.LATER)
+        load = FeatureLoad(publishing, consuming, SEED)
         async with asyncio.TaskGroup() as workers:
             consumers = [workers.create_task(each) for each in load.consumers()]
             publishers = [workers.create_task(each) for each in load.publishers()]
@@ -141,7 +112,7 @@ async def test_mixed_version_members_have_the_same_state_digest_with_all_deliver
                 task.cancel()
     mixed = await states(cluster, {1: earlier, 2: THIS, 3: THIS})
     assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
-    assert {state.version for state in mixed.values()} == {version}
+    assert {state.version for state in mixed.values()} == {LATEST_VERSION}
 
 
 async def publish_on_own_stream(broker: sybline.Broker) -> None:
@@ -149,33 +120,32 @@ async def publish_on_own_stream(broker: sybline.Broker) -> None:
         await publisher.send("unrouted", b"batched", ttl=60)
 
 
-async def test_delayed_publish_is_rejected_while_a_member_runs_release_0_2(
+async def test_last_release_reads_the_compressed_files_and_job_history_of_a_held_state_version(
     own_cluster: Callable[..., Cluster],
 ) -> None:
-    cluster = own_cluster()
-    cluster[1].program = (await asyncio.to_thread(installed, SECOND)).program
+    settings = {"SYBLINE_MEMBER__MAX_STATE_VERSION": str(LATEST_VERSION), "SYBLINE_STORAGE__COMPRESS_COLD": "true"}
+    cluster = own_cluster(members=1, settings=settings | {SMALL_FILES: "1"})  # Alone, it has no peer's copy to read.
     await cluster.start_and_wait()
+    member, kept = cluster[1], b"compressible " * 100
+    async with connect(member) as broker:
+        await broker.create_queue("jobs", job_history_ms=86_400_000)
+        await broker.create_queue("bulk", max_messages=1, overflow="drop_oldest")
+        await broker.publish("jobs", b"[]", {"task": "shop.invoice", "id": "job-1"})
+        async with broker.consume("jobs") as consumer:
+            await (await consumer.receive()).ack()
+        await broker.publish("jobs", kept)
 
-    async def has_streams() -> bool:
-        return (await membership(cluster, 2)).state_version == 2
+        async def is_compacted() -> bool:
+            await broker.publish("bulk", bytes(64 * 1024))
+            return not any(member.data_dir.glob("group-0/gen-*/log-0000000001"))
 
-    await wait_until(has_streams, what="state version 2")
-    async with Client(cluster[1].address) as old, Client(cluster[2].address) as new:
-        await old.login()
-        await new.login()
-        await new.create_queue("q")
-        for client, code, text in (
-            (old, grpc.StatusCode.INVALID_ARGUMENT, "there is no routing key of number 0"),
-            (new, grpc.StatusCode.FAILED_PRECONDITION, "member 1 (member-1) runs an earlier version of Sybline"),
-        ):
-            async with stream(client, "Publish") as publish:
-                await publish.write(routed_frame(1, b"later", delays_ms=[60_000]))
-                ended = await publish.fails_with()
-                assert ended[0] is code
-                assert text in ended[1]
-        response = await publish_frame(new, frame(1, b"", b"now"))
-        assert [(each.sequence, each.text) for each in response.refusals] == [(1, "data must contain some information")]
-        assert [body for _, body in await old.fetch("q")] == [b"now"]
+        await wait_until(is_compacted, what="the first segment is compacted")
+    await replace_program(cluster, 1, await asyncio.to_thread(installed))
+    assert any(map(has_compressed_record, member.data_dir.rglob("cold-0000000001-*[0-9]")))
+    async with connect(member) as broker, asyncio.timeout(HANG_S):
+        assert [(run.id, run.outcome) for run in (await broker.job_history("jobs")).runs] == [("job-1", "done")]
+        async with broker.consume("jobs") as consumer:
+            assert (await consumer.receive()).body == kept
 
 
 async def assert_rollback_fails(cluster: Cluster, earlier: Release) -> None:
@@ -186,17 +156,12 @@ async def assert_rollback_fails(cluster: Cluster, earlier: Release) -> None:
     )
     upgraded = await states(cluster, dict.fromkeys(cluster.members, THIS))
     assert len({state.digest for state in upgraded.values()}) == 1, f"seed {SEED}: {upgraded}"
+    assert {state.version for state in upgraded.values()} == {versions.KNOWN}
     member = cluster[1]
     member.program = earlier.program
     member.start()
     assert await asyncio.to_thread(member.wait_stopped) in (START_STATUS, FAIL_STOP_STATUS)
-    # It stops at the mirrors first. Following its advice must neither let it start nor harm the later release.
-    assert "/mirror-" in member.log_text().splitlines()[-1]
-    for mirror in member.data_dir.glob("group-0/gen-*/mirror-*"):
-        mirror.unlink()
-    member.start()
-    assert await asyncio.to_thread(member.wait_stopped) in (START_STATUS, FAIL_STOP_STATUS)
-    assert "the checkpoint cannot be read by this version" in member.log_text().splitlines()[-1]
+    assert f"this program knows versions up to {LATEST_VERSION}" in member.log_text().rpartition("--- start")[2]
     member.program = THIS.program
     await cluster.restart()
     await cluster.wait_leader()
