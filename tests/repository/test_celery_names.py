@@ -104,7 +104,14 @@ def test_methods_that_the_application_has_wrapped_are_accepted(monkeypatch):
 def test_untested_release_is_named_once(monkeypatch, caplog):
     monkeypatch.setattr(celery, "__version__", "5.10.0rc1")
     patches.check("sender")
-    assert caplog.messages == ["Sybline is not tested with celery 5.10.0rc1, only with 5.3 to 5.7"]
+    assert caplog.messages == ["Sybline is not tested with celery 5.10.0rc1, only up to 5.7"]
+
+
+@pytest.mark.parametrize("package", [celery, kombu])
+def test_release_that_is_too_old_stops_the_start(monkeypatch, package):
+    monkeypatch.setattr(package, "__version__", "5.5.3")
+    with pytest.raises(RuntimeError, match=rf"needs {package.__name__} 5\.6 or later, not 5\.5\.3"):
+        patches.check("sender")
 
 
 def test_tested_releases_are_those_of_the_extra_and_the_manual():

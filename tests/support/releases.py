@@ -25,7 +25,7 @@ STATE_S = 120.0
 RUN = """\
 #!/bin/sh
 unset SYBLINE_GRPC__DRAIN_S
-PYTHONPATH="{source}/broker/src" exec "{python}" {arguments}"$@"
+PYTHONPATH="{source}/broker/src${{PYTHONPATH:+:$PYTHONPATH}}" exec "{python}" {arguments}"$@"
 """
 
 

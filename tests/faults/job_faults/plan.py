@@ -10,7 +10,7 @@ OUTAGES = ("lost-majority", "alarm", "crash-of-all")
 # A member ends the leases of a connection that is reset, and all its leases after a long time without a majority.
 ENDING_LEASES = ("broken-connections", "lost-majority")
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
-_LAYERS = ("", "celery-5.6", "celery-5.3", "celery-5.5", "celery-5.4")
+_LAYERS = ("", "celery-5.6")
 
 
 @dataclass(frozen=True)

@@ -47,14 +47,14 @@ def find_unintended(plain: Notes, converted: Notes) -> list[str]:
     return found
 
 
-def find_changes(release: str, released: Notes, current: Notes) -> list[str]:
-    """Describe each observation that differs from a release's, unless it is a listed exception."""
+def find_changes(released: Notes, current: Notes) -> list[str]:
+    """Describe each observation that differs from the last release's, unless it is a listed exception."""
     rules, found = read_rules(), []
     for key in sorted(key for key in {*released, *current} if not key.startswith("_")):
         before, after = summarize(released.get(key, ())), summarize(current.get(key, ()))
         change = f"{key}: {before} -> {after}"
         depends_on_timing = next((each.converted == "*" for each in rules if _matches(each.key, key)), False)
-        if before != after and not depends_on_timing and not any(_matches(x, change) for x in NOTES.get(release, ())):
+        if before != after and not depends_on_timing and not any(_matches(x, change) for x in NOTES):
             found.append(change)
     return found
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from sybline.v1 import queues_pb2 as pb
-from tests.frameworks.comparison.harness import PLAIN, TESTED, Process, Side
+from tests.frameworks.comparison.harness import CURRENT, PLAIN, Process, Side
 from tests.support import releases
 from tests.support.admin_cli import ask
 
@@ -34,7 +34,7 @@ class Fleet:
     start_hook: str = ""  # It shows that the worker's main process knows of a task's start.
     workers: list[Process] = field(default_factory=list)
 
-    async def send(self, *workloads: str, package: str = TESTED) -> Process:
+    async def send(self, *workloads: str, package: str = CURRENT) -> Process:
         """Start a sender, and return it once it has sent the workloads. The first also sends those of the packages."""
         number = len(self.side.processes)
         sender = self.side.shell(f"sender-{number}", self.calls, package)
@@ -44,7 +44,7 @@ class Fleet:
         return sender
 
     async def start_workers(self, *packages: str) -> None:
-        for package in packages or (TESTED,):
+        for package in packages or (CURRENT,):
             name = f"worker-{len(self.workers)}"
             self.workers.append(self.side.start(name, *(x.format(name=name) for x in self.command), package=package))
         await self.side.wait_for_notes("worker_ready", len(self.workers))
@@ -139,7 +139,7 @@ async def shutdown(fleet: Fleet) -> None:
 async def half_converted(fleet: Fleet) -> None:
     """One of two senders and one of two workers are converted."""
     converted, plain = await fleet.send("canvas", "retries"), await fleet.send("calls", package=PLAIN)
-    await fleet.start_workers(TESTED, PLAIN)
+    await fleet.start_workers(CURRENT, PLAIN)
     await plain.run("collect()")
     await converted.run("collect()")
 

@@ -20,7 +20,7 @@ import sybline
 from tests.frameworks.comparison import environments
 from tests.frameworks.comparison.differences import find_changes, find_unintended
 from tests.support import granted_users, releases
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.redis_server import RedisServer
 from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S, wait_until
@@ -29,9 +29,7 @@ FORM = os.environ.get("COMPARISON_FORM") or "short"
 assert FORM in ("short", "long", "pre"), f"there is no form {FORM}; choose short, long or pre"
 IS_LONG = FORM == "long"
 # The package that a process uses is one of these two, or the commit of a release.
-PLAIN, CURRENT = "", "current"
-TESTED = os.environ.get("COMPARISON_RELEASE") or CURRENT
-ORACLE = os.environ.get("COMPARISON_ORACLE") or releases.LATEST
+PLAIN, CURRENT = "", environments.CURRENT
 _SHELL = """
 import sys, observing
 from {module} import *
@@ -80,22 +78,23 @@ class Side:
     cluster: Cluster
     broker: sybline.Broker
     environment: dict[str, str]
-    layers: Sequence[Path]
+    layers: Sequence[str]
     processes: list[Process] = field(default_factory=list)
-    python: Path = field(default_factory=environments.python)
+    python_of: Callable[[str], Path] = environments.python
 
     @property
     def is_plain(self) -> bool:
         return self.package == PLAIN
 
-    def start(self, name: str, *arguments: str, package: str = TESTED) -> Process:
+    def start(self, name: str, *arguments: str, package: str = CURRENT) -> Process:
         """Start Python with these arguments. Only the tested side mixes releases, and the plain one uses none."""
-        package = package if self.package == TESTED or package == PLAIN else self.package
-        tree = ROOT if package in (PLAIN, CURRENT) else releases.installed(package).source
-        path = os.pathsep.join(map(str, (Path(__file__).with_name("programs"), *tree.glob("*/src"), *self.layers)))
+        package = package if self.package == CURRENT or package == PLAIN else self.package
+        owner = package or CURRENT
+        folders = [Path(__file__).with_name("programs"), *environments.tree(owner).glob("*/src")]
+        path = os.pathsep.join(map(str, folders + [environments.layer(each, owner) for each in self.layers]))
         with (self.directory / f"{name}.log").open("ab") as log:
             popen = subprocess.Popen(
-                [self.python, *arguments],
+                [self.python_of(owner), *arguments],
                 cwd=self.directory,
                 env=self.environment | {"PYTHONPATH": path, "CONVERTED": package},
                 stdin=subprocess.PIPE,
@@ -114,7 +113,7 @@ class Side:
             scheme, _, rest = self.environment["BROKER_URL"].partition("://")
             self.environment["BROKER_URL"] = f"{scheme}://app:{granted_users.PASSWORD}@{rest.rpartition('@')[2]}"
 
-    def shell(self, name: str, module: str, package: str = TESTED) -> Process:
+    def shell(self, name: str, module: str, package: str = CURRENT) -> Process:
         """Start a process that imports a module, and then runs the lines that it is given."""
         return self.start(name, "-c", _SHELL.format(module=module, name=name), package=package)
 
@@ -170,28 +169,26 @@ async def compare(
     `member` is the broker's release. `with_release` adds a side with the last release's package and member. Programs
     get `options` as `observing.OPTIONS`. Returns the plain side's notes.
     """
-    sides = {"plain": (PLAIN, member), "converted": (TESTED, member)}
+    sides = {"plain": (PLAIN, member), "converted": (CURRENT, member)}
     if with_release:
-        sides[ORACLE] = ORACLE, ORACLE
+        sides[releases.LATEST] = releases.LATEST, releases.LATEST
     notes = await _run_sides(directory, scenario, sides, layers, scheme, options)
     assert "stalled" not in notes["plain"], "the plain application did not finish, so it is no oracle"
     unintended = find_unintended(notes["plain"], notes["converted"])
     assert not unintended, "plain -> converted:\n" + "\n".join(unintended)
-    _check_releases(notes)
+    if with_release:
+        _check_release(notes)
     return notes["plain"]
 
 
-async def compare_with_releases(
-    directory: Path, scenario: Callable[[Side], Awaitable[None]], since: int = 8, **options: Any
-) -> None:
-    """Run a scenario on this program and on each release from a state version on, and fail on any unlisted change."""
-    sides = {"converted": (TESTED, TESTED)} | {each: (each, each) for each in releases.since(since)}
-    _check_releases(await _run_sides(directory, scenario, sides, (), "amqp", options))
+async def compare_with_release(directory: Path, scenario: Callable[[Side], Awaitable[None]], **options: Any) -> None:
+    """Run a scenario on this program and on the last release, and fail on any unlisted change."""
+    sides = {"converted": (CURRENT, CURRENT), releases.LATEST: (releases.LATEST, releases.LATEST)}
+    _check_release(await _run_sides(directory, scenario, sides, (), "amqp", options))
 
 
-def _check_releases(notes: dict[str, dict[str, list[Any]]]) -> None:
-    commits = [each for each in notes if each not in ("plain", "converted")]
-    changes = [f"{each}: {x}" for each in commits for x in find_changes(each, notes[each], notes["converted"])]
+def _check_release(notes: dict[str, dict[str, list[Any]]]) -> None:
+    changes = find_changes(notes[releases.LATEST], notes["converted"])
     assert not changes, "release -> this program:\n" + "\n".join(changes)
 
 
@@ -204,11 +201,13 @@ async def _run_sides(
     options: dict[str, Any],
 ) -> dict[str, dict[str, list[Any]]]:
     """Return the notes of each side by its name. `sides` has its package and its member."""
-    environments.python()
-    paths = [environments.layer(name) for name in layers]
+    for owner in {package or CURRENT for package, _ in sides.values()}:  # Now, while no process waits for this loop.
+        environments.python(owner)
+        for name in layers:
+            environments.layer(name, owner)
 
     async def run(name: str, package: str, member: str) -> dict[str, list[Any]]:
-        async with _open_side(directory / name, package, paths, scheme, member) as side:
+        async with _open_side(directory / name, package, layers, scheme, member) as side:
             side.environment["OPTIONS"] = json.dumps(options)
             await scenario(side)
             return side.notes()
@@ -220,7 +219,7 @@ async def _run_sides(
 
 @asynccontextmanager
 async def _open_side(
-    directory: Path, package: str, layers: Sequence[Path], scheme: str, member: str
+    directory: Path, package: str, layers: Sequence[str], scheme: str, member: str
 ) -> AsyncIterator[Side]:
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory / "cluster", members=1, amqp=True))

@@ -14,7 +14,7 @@ COUNTS = (1, 3) if IS_LONG else (3,)
 CASES = [(3, "monitor", "5.7", "amqp"), (1, "schemas", "5.6", "amqp")]
 if IS_LONG:
     CASES = [(*each, "5.7", "amqp") for each in product(COUNTS, ("monitor", "schemas"))]
-    CASES += [(3, "monitor opentelemetry", "5.3", "amqp"), (3, "schemas", "5.5", "sybline")]
+    CASES += [(3, "monitor opentelemetry", "5.6", "amqp"), (3, "schemas", "5.6", "sybline")]
 CASES += [(2, "monitor by-name idle", "5.7", "amqp")]  # A `tick` that names its parent, and pages of idle entries.
 
 
@@ -44,12 +44,11 @@ async def test_the_application_sends_each_run_once(
         with redis.Redis.from_url(side.environment["REDIS_URL"]) as locks:
             side.note("locks left", locks.dbsize())
 
-    with_release = IS_LONG and "by-name" not in packages  # 0.9.0 doubles those runs.
     layers = [] if version == "5.7" else [f"celery-{version}"]
     notes = await compare(
         tmp_path,
         scenario,
-        with_release=with_release,
+        with_release=IS_LONG,
         layers=layers,
         scheme=scheme,
         packages=["beat", *packages.split()],

@@ -59,11 +59,11 @@ class Case(NamedTuple):
 SHORT = [
     Case(backlog, "spawn", "5.7", "sentry2 once"),
     Case(backlog, "gevent", "5.6", "opentelemetry singleton"),
-    Case(backlog, "fork", "5.3", "ddtrace results schemas"),
+    Case(backlog, "fork", "5.7", "ddtrace results schemas"),
     Case(faults, "fork", "5.6", "batches"),
     Case(restart, "autoscale", "5.7"),
-    Case(shutdown, "threads", "5.5", "header"),
-    Case(half_converted, "solo", "5.4", "sentry"),
+    Case(shutdown, "threads", "5.6", "header"),
+    Case(half_converted, "solo", "5.6", "sentry"),
     Case(removal, "threads", "5.7"),
     Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
@@ -79,7 +79,7 @@ RARE = [
 
 def cover_pairs() -> list[Case]:
     """Return cases in which each possible pair of an event, a pool, a version, a package and a transport meets."""
-    versions = ("5.3", "5.4", "5.5", "5.6", NEWEST)
+    versions = ("5.6", NEWEST)
     factors = (
         events.ALL,
         POOLS,
@@ -102,21 +102,20 @@ def cover_pairs() -> list[Case]:
 
 
 def is_possible(case: Case) -> bool:
-    if case.event is mixed_releases:  # The last release has faults with the others, and supports no older Celery.
+    if case.event is mixed_releases:  # The last release has faults with the others.
         return (
             case.pool in ("threads", "gevent", "solo")  # Its forked processes hang beside OpenTelemetry.
-            and case.version >= "5.5"
             and case.packages in ("opentelemetry once", "opentelemetry results")
         )
     if case.event is half_converted and "batches" in case.packages:  # Two workers split a batch at random.
         return False
     if case.version == NEWEST:
         return "batches" not in case.packages
-    return case.pool != "spawn" and (case.scheme == "amqp" or case.version >= "5.5")
+    return case.pool != "spawn"
 
 
 def choose_cases() -> list[Case]:
-    """Return the cases of the form, or those in COMPARISON_CASES, such as `restart,solo,5.4,ddtrace once`."""
+    """Return the cases of the form, or those in COMPARISON_CASES, such as `restart,solo,5.6,ddtrace once`."""
     if named := os.environ.get("COMPARISON_CASES"):
         return [Case(getattr(events, event), *rest) for event, *rest in (x.split(",") for x in named.split(";"))]
     if FORM == "pre":
@@ -142,9 +141,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         fleet.faults = ("failing", "unknown", "unroutable", *(() if "--pool" in flags else ("killed", "overdue")))
         fleet.start_hook = "Request.on_accepted"
         fleet.left_behind = (*events.COMMON, "postponed")
-        fleet.long_task = (
-            "blocking" if case.pool == "solo" or (case.pool == "gevent" and case.version < "5.5") else "long"
-        )
+        fleet.long_task = "blocking" if case.pool == "solo" else "long"
         if case.event in (backlog, faults, removal):
             await side.use_grants("--celery=celery", "--producer=amq.direct/*")  # For the workload `unroutable`.
         await case.event(fleet)
@@ -156,7 +153,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         layers=layers if case.version == NEWEST else [*layers, f"celery-{case.version}"],
         scheme=case.scheme,
         member=case.member,
-        with_release=(IS_LONG or case in WITH_RELEASE) and "header" not in packages,  # 0.10.0 fails under that tracer.
+        with_release=IS_LONG or case in WITH_RELEASE,
         packages=packages,
         settings=SETTINGS.get(case.pool, {}),
         defaults={"broker_heartbeat": heartbeat_s} if case.event in events.WITH_SHORT_HEARTBEATS else {},

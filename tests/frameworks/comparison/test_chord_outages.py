@@ -11,7 +11,7 @@ from tests.support.postgres_server import PostgresServer
 from tests.support.waiting import HANG_S
 
 
-@pytest.mark.parametrize("layer", ["", "celery-5.3"])
+@pytest.mark.parametrize("layer", ["", "celery-5.6"])
 @pytest.mark.parametrize("backend", ["django", "sqlalchemy"])
 def test_body_is_sent_or_fails_once_the_database_accepts_connections_again(backend, layer):
     program = Path(__file__).with_name("programs") / f"{backend}_chord_outage.py"

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.frameworks.comparison.differences import find_changes, find_unintended
-from tests.support.releases import EIGHTH, NINTH
+from tests.upgrades.released.exceptions import NOTES
 
 ONCE, TWICE = [None], [None, None]
 
@@ -28,9 +28,10 @@ def test_an_unlisted_difference_and_a_row_that_is_untrue_are_reported(key: str, 
     assert found.startswith(key)
 
 
-def test_a_change_since_a_release_needs_an_exception_with_its_values() -> None:
+def test_a_change_since_the_last_release_needs_an_exception_with_its_values(monkeypatch) -> None:
     key = "jobs behind a timer"
-    assert find_changes(NINTH, {key: [3]}, {key: [1]}) == []
-    assert find_changes(NINTH, {key: [3]}, {key: [2]}) == [f"{key}: 3 -> 2"]
-    assert find_changes(EIGHTH, {key: [3]}, {key: [1]}) == [f"{key}: 3 -> 1"]
-    assert find_changes(NINTH, {"runs of killed": ONCE}, {"runs of killed": TWICE}) == ["runs of killed: 1 -> 2"]
+    assert find_changes({key: [3]}, {key: [1]}) == [f"{key}: 3 -> 1"]
+    monkeypatch.setitem(NOTES, f"{key}: 3 -> 1", "It doubled jobs.")
+    assert find_changes({key: [3]}, {key: [1]}) == []
+    assert find_changes({key: [3]}, {key: [2]}) == [f"{key}: 3 -> 2"]
+    assert find_changes({"runs of killed": ONCE}, {"runs of killed": TWICE}) == ["runs of killed: 1 -> 2"]

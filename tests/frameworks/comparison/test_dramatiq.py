@@ -17,7 +17,7 @@ POOLS = {
     "spawn": "-m dramatiq --use-spawn",
     "gevent": "-m gevent.monkey --module dramatiq",
 }
-TRACED = ("backlog", "fork", True)  # No release up to 0.10.0 works under these tracers.
+TRACED = ("backlog", "fork", True)
 SHORT = [("backlog", "spawn", False), ("mixed_releases", "fork", False), TRACED]
 LONG = [*product((event.__name__ for event in events.ALL), POOLS, [False]), TRACED]
 
@@ -37,5 +37,5 @@ async def test_an_application_does_the_same_with_our_broker(
         await fleet.finish()
 
     query = f"?heartbeat={events.HEARTBEAT_S}" if event in events.WITH_SHORT_HEARTBEATS else ""
-    with_release = (IS_LONG or name == "backlog") and not is_traced
+    with_release = IS_LONG or (name == "backlog" and not is_traced)
     await compare(tmp_path, scenario, with_release=with_release, query=query, is_traced=is_traced)

@@ -17,4 +17,4 @@ async def test_revocation_reaches_every_worker_and_given_up_tasks_have_a_result(
         await sender.run("send_after_revocations()")
         await sender.run("note_states()")
 
-    await compare(tmp_path, scenario, layers=["celery-5.3"])
+    await compare(tmp_path, scenario, layers=["celery-5.6"])

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.frameworks.comparison import environments
 from tests.frameworks.comparison.harness import CURRENT, IS_LONG, Side, _open_side
 from tests.support.postgres_server import PostgresServer
 
@@ -25,7 +24,7 @@ async def run_until_killed(side: Side, call: str) -> None:
 
 @pytest.mark.parametrize(("package", "scheme"), CASES if IS_LONG else CASES[:1])
 async def test_committed_tasks_survive_a_full_queue_and_every_kill(tmp_path: Path, package: str, scheme: str) -> None:
-    layers = [environments.layer(name) for name in ("django-outboxes", "sentry-2.53")]
+    layers = ["django-outboxes", "sentry-2.53"]
     with PostgresServer() as database:
         async with _open_side(tmp_path, CURRENT, layers, scheme, CURRENT) as side:
             side.environment["OPTIONS"] = json.dumps({"package": package, "port": database.port})

@@ -21,7 +21,7 @@ URLS = {
     "sqlalchemy": "db+postgresql+psycopg2://postgres@127.0.0.1:{}/postgres",
 }
 SHORT = [("redis", "celery-5.6"), ("django", ""), ("sqlalchemy", "")]
-LONG = [(backend, layer) for backend in URLS for layer in ("", *(f"celery-5.{minor}" for minor in range(3, 7)))]
+LONG = [(backend, layer) for backend in URLS for layer in ("", "celery-5.6")]
 
 
 @pytest.mark.parametrize(("backend", "layer"), LONG if IS_LONG else SHORT)

@@ -9,7 +9,7 @@ from tests.frameworks.comparison.harness import IS_LONG, Side, compare
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "-m celery -A request_app worker -n worker --pool=solo --task-events --without-mingle --without-gossip"
 TASKS = 12
-CASES = [("amqp", ""), ("sybline", ""), ("amqp", "celery-5.3")]
+CASES = [("amqp", ""), ("sybline", ""), ("amqp", "celery-5.6")]
 
 
 @pytest.mark.parametrize(("scheme", "layer"), CASES if IS_LONG else CASES[:1])

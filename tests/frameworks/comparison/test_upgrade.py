@@ -1,8 +1,7 @@
-"""Programs whose behaviour a release has changed do the same as on 0.8.0 and every later release."""
+"""Programs whose behaviour a release has changed do the same as on the last release."""
 
 import asyncio
 import shutil
-import sys
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote, urlsplit
@@ -13,7 +12,7 @@ import sybline
 from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import queues_pb2 as pb
 from tests.frameworks.comparison import environments
-from tests.frameworks.comparison.harness import CURRENT, Side, compare_with_releases
+from tests.frameworks.comparison.harness import Side, compare_with_release
 from tests.support.admin_cli import ask
 from tests.support.balancer import Balancer
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -24,7 +23,7 @@ PASSWORD = "a-password-of-tests"
 
 
 async def jobs(side: Side) -> None:
-    side.python = Path(sys.executable)  # It also has the packages of the operator.
+    side.python_of = environments.developer_python  # It also has the packages of the operator.
     await side.broker.create_queue("small", max_messages=5)
     await side.broker.create_queue("celery")
     await ask(
@@ -84,10 +83,8 @@ async def neighbours(side: Side) -> None:
     slow, other = (side.shell(name, "neighbours_app") for name in ("slow", "other"))
     calls = "send_behind_a_partial(); ask_for_a_direct_reply(); send_under_opentelemetry(); send_beneath_hooks()"
     await asyncio.gather(slow.run("send_over_a_slow_link()"), other.run(f"send_behind_a_time_limit(); {calls}"))
-    if side.package == CURRENT:  # No release is an oracle for this. Only the first of the equal jobs is ready.
-        assert [side.notes()[f"jobs of dramatiq under a tracer {x} ours"] for x in ("before", "after")] == [
-            [[True]]
-        ] * 2
+    for place in ("before", "after"):  # Only the first of the equal jobs is ready.
+        assert side.notes()[f"jobs of dramatiq under a tracer {place} ours"] == [[True]]
 
 
 async def revocations(side: Side) -> None:
@@ -109,9 +106,9 @@ async def revocations(side: Side) -> None:
 
 
 async def fixtures(side: Side) -> None:
-    side.python = Path(sys.executable)  # The fixtures start a member.
+    side.python_of = environments.developer_python  # The fixtures start a member.
     side.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-    shutil.copy(Path(__file__).with_name("programs") / "older_project_tests.py", side.directory / "test_project.py")
+    shutil.copy(Path(__file__).with_name("programs") / "released_project_tests.py", side.directory / "test_project.py")
     (tests := side.start("pytest", "-m", "pytest", "-q", "--basetemp=base")).is_stopping = True
     await tests.stop()
     assert len(side.notes()) == 4
@@ -141,7 +138,7 @@ async def stall(side: Side) -> None:
         await shell.run("result = charge.apply_async(link_error=refund.s())")
         await side.wait_for_notes("runs of the task behind a stalled link")
         link.is_open.clear()
-        await asyncio.sleep(18)  # Release 0.10.0 leaves a member after 15 s.
+        await asyncio.sleep(18)  # Even a worker that cannot resume leaves a member after 15 s.
         link.is_open.set()
         await asyncio.sleep(8)  # It then polls for orphans.
         (side.directory / "released").touch()
@@ -179,15 +176,13 @@ async def readers(side: Side) -> None:
 
 
 async def namespace(side: Side) -> None:
-    side.layers = [environments.layer("celery-5.6")]  # Celery 5.7 prefers the assigned value.
+    side.layers = ["celery-5.6"]  # Celery 5.7 prefers the assigned value.
     await side.shell("shell", "namespace_app").run("send_with_both()")
 
 
-# Each is compared from this state version on.
-SINCE = dict.fromkeys((jobs, schedulers, administration, neighbours, revocations), 8)
-SINCE |= {fixtures: 9, stall: 9, shutdown: 10, readers: 10, namespace: 10}
-
-
-@pytest.mark.parametrize("scenario", SINCE)
+@pytest.mark.parametrize(
+    "scenario",
+    [jobs, schedulers, administration, neighbours, revocations, fixtures, stall, shutdown, readers, namespace],
+)
 async def test_an_upgrade_changes_nothing(tmp_path: Path, scenario) -> None:
-    await compare_with_releases(tmp_path, scenario, since=SINCE[scenario], packages=["beat"])
+    await compare_with_release(tmp_path, scenario, packages=["beat"])

@@ -7,8 +7,8 @@ starts an older release, or depends on the Python or the libraries of its time.
 
 OLDER = "It starts a release before 0.11.0, whose programs need not work any longer."
 
-# By release: a difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
-NOTES: dict[str, dict[str, str]] = {"89f4142b9": {}}
+# A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
+NOTES: dict[str, str] = {}
 
 # The beginning of a test's id below tests/. * stands for any text.
 TESTS: dict[str, str] = {

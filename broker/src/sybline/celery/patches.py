@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-import celery
 from celery.utils.imports import symbol_by_name
 
 from sybline.celery import used_names
@@ -26,12 +25,7 @@ class Patch:
     attribute: str
     reason: str
     parameters: tuple[str, ...] = ()  # Its first ones, in order, as far as the replacement reads them.
-    first_release: tuple[int, int] = (0, 0)  # The first release of Celery that has it.
     is_added: bool = False  # The class has no such attribute of its own.
-
-    @property
-    def is_needed(self) -> bool:
-        return bool(celery.VERSION[:2] >= self.first_release)
 
     def apply(self, target: Any, value: Any) -> None:
         """Replace the attribute on the class or an instance."""
@@ -64,10 +58,10 @@ def list_patches() -> list[Patch]:
 
 def check(role: Role) -> None:
     """Raise RuntimeError if an attribute that this kind of process replaces or uses has changed."""
-    for each in list_patches():
-        if each.role == role and each.is_needed and not each.fits():
-            raise used_names.changed_error(each.owner, each.attribute)
     used_names.check(role)
+    for each in list_patches():
+        if each.role == role and not each.fits():
+            raise used_names.changed_error(each.owner, each.attribute)
 
 
 # --- senders ---
@@ -193,14 +187,13 @@ FRAME_WRITER: Final = Patch(
     "worker",
     "amqp:Connection",
     "frame_writer",
-    "A second thread sends heartbeats, and older releases of py-amqp share one buffer without a lock.",
+    "A second thread sends heartbeats, and py-amqp 5.3 shares one buffer without a lock.",
 )
 SOFT_SHUTDOWN: Final = Patch(
     "worker",
     "celery.worker:WorkController",
     "wait_for_soft_shutdown",
     "It blocks the worker's loop, and its heartbeats, before any signal is sent.",
-    first_release=(5, 5),
 )
 REVOKED: Final = Patch(
     "worker",

@@ -48,7 +48,7 @@ USED: Final = {
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
         "send_event(type,*) _apply_result",
         "celery.worker.consumer:Consumer": "__init__(on_task_request,*) _schedule_bucket_request(bucket) "
-        "on_close() on_connection_error_after_connected(exc) Blueprint _maximum_prefetch_restored "
+        "on_close() on_connection_error_after_connected(exc) Blueprint "
         "ensure_connected(conn) cancel_task_queue(queue) register_with_event_loop(hub) call_soon(p,*) "
         "on_unknown_task(body,message,exc) on_invalid_task(body,message,exc) on_decode_error(message,exc)",
     },
@@ -77,9 +77,9 @@ log = logging.getLogger(__name__)
 
 
 def check(part: str) -> None:
-    """Raise RuntimeError if a name that this part uses has changed, and warn of a release that was not tested."""
+    """Raise RuntimeError if a release is too old or has changed a name that this part uses, and warn of a newer one."""
     for owner, uses in USED[part].items():
-        _warn_if_untested(*_find_release(owner))
+        _check_release(*_find_release(owner))
         for use in uses.split():
             if not _fits(owner, use):
                 raise changed_error(owner, use.partition("(")[0])
@@ -110,11 +110,13 @@ def _find_release(owner: str) -> tuple[str, str]:
 
 
 @cache
-def _warn_if_untested(package: str, version: str) -> None:
+def _check_release(package: str, version: str) -> None:
     if package in TESTED:
         found, first, last = ([*map(int, re.findall(r"\d+", each)[:2])] for each in (version, *TESTED[package]))
-        if not first <= found <= last:
-            log.warning("Sybline is not tested with %s %s, only with %s to %s", package, version, *TESTED[package])
+        if found and found < first:  # It has faults that change no name, such as forgetting tasks at a reconnect.
+            raise RuntimeError(f"Sybline needs {package} {TESTED[package][0]} or later, not {version}; upgrade it")
+        if not found or found > last:
+            log.warning("Sybline is not tested with %s %s, only up to %s", package, version, TESTED[package][1])
 
 
 def _fits(owner: str, use: str) -> bool:

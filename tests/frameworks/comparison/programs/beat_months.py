@@ -19,11 +19,7 @@ DEPLOYMENTS = (
 
 if IS_CONVERTED:
     from sybline import clock
-
-    try:
-        from sybline.jobs import schedule_headers
-    except ImportError:  # Releases up to 0.9.0 have it here.
-        from sybline import schedule_headers
+    from sybline.jobs import schedule_headers
 
     clock.SystemClock.monotonic_s = staticmethod(lambda: (app.now() - START).total_seconds())
     schedule_headers.CLOCK_HEADER = "simulated-clock"  # Otherwise the member would correct it.

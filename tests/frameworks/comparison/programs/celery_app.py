@@ -23,14 +23,9 @@ DEFAULTS.update(OPTIONS.get("defaults", {}))  # Unlike a setting, this leaves `s
 app = start_packages()("celery_app", broker=BROKER_URL, backend="django-db" if "results" in PACKAGES else REDIS_URL)
 if IS_CONVERTED:
     import sybline.celery
+    from sybline.jobs import unknown_jobs
 
     sybline.celery.setup(app, **OPTIONS.get("setup", {}))
-if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown job.
-    try:
-        from sybline.jobs import unknown_jobs
-    except ImportError:  # Releases up to 0.9.0 have it here.
-        from sybline import unknown_jobs
-
     unknown_jobs.WAIT_MS = OPTIONS.get("unknown_wait_ms", 1000)
 app.conf.update(
     include=["celery_app"],

@@ -1,6 +1,5 @@
 """A dramatiq application with an actor of each shape. It notes each run, and each hook of a middleware."""
 
-import os
 import time
 from functools import partialmethod
 
@@ -14,15 +13,11 @@ from observing import BROKER_URL, IS_CONVERTED, OPTIONS, REDIS_URL, hold, meet, 
 
 if IS_CONVERTED:
     from sybline.dramatiq import SyblineBroker as Broker
-else:
-    from dramatiq.brokers.rabbitmq import RabbitmqBroker as Broker
-if os.environ["CONVERTED"] not in ("", "3cdee376"):  # 0.8.0 keeps no unknown job.
-    try:
-        from sybline.jobs import unknown_jobs
-    except ImportError:  # Releases up to 0.9.0 have it here.
-        from sybline import unknown_jobs
+    from sybline.jobs import unknown_jobs
 
     unknown_jobs.WAIT_MS = 1000
+else:
+    from dramatiq.brokers.rabbitmq import RabbitmqBroker as Broker
 
 if OPTIONS["is_traced"]:
     amqp_hooks.append_header_in_pika()

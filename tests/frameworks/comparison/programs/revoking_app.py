@@ -10,7 +10,7 @@ from observing import BROKER_URL, note
 import sybline.celery
 
 app = Celery("revoking_app", broker=BROKER_URL, broker_connection_timeout=60)
-OPTIONS = {"revocation_reach": 0}  # This gives the behaviour of 0.9.0.
+OPTIONS = {"revocation_reach": 0}
 sybline.celery.setup(app, **{k: v for k, v in OPTIONS.items() if k in signature(sybline.celery.setup).parameters})
 
 

@@ -16,7 +16,7 @@ def test_running_task_keeps_its_slot_until_it_ends(monkeypatch) -> None:
     consumer = Mock(hostname="one", pool=Mock(spec=prefork.TaskPool), prefetch_multiplier=1, qos=QoS(Mock(), 2))
     consumer.connection_errors = consumer.channel_errors = ()
     consumer.connection.transport.driver_name = "memory"
-    consumer.app.conf = {"worker_enable_prefetch_count_reduction": False}
+    consumer.app.conf.worker_enable_prefetch_count_reduction = False
     consuming.JobConnection(consumer).start(consumer)
     consumer.task_consumer.consume()
     assert consumer.link.set_slots.call_args.args[1] == 1

@@ -11,7 +11,6 @@ from celery.worker.consumer import Consumer
 
 from sybline.celery import patches, setup
 from sybline.celery.application.installation import JobWorker
-from sybline.celery.transport.worker import check_versions
 from sybline.jobs import unknown_jobs
 from tests.support.cluster import ROOT
 
@@ -77,12 +76,6 @@ def test_connections_have_the_name_of_their_worker(namespace, key, given, name) 
     app.config_from_object({key: {"client_properties": given, "other": 1}}, namespace=namespace)
     start(app)
     assert app.connection().transport_options == {"client_properties": {"connection_name": name}, "other": 1}
-
-
-def test_own_transport_rejects_an_old_celery(monkeypatch) -> None:
-    monkeypatch.setattr(celery, "VERSION", (5, 4, 0))
-    with pytest.raises(RuntimeError, match="or use amqp://"):
-        check_versions()
 
 
 def test_unknown_job_returns_with_a_backoff_for_15_minutes() -> None:

@@ -86,8 +86,6 @@ class ChordCounting(Extension):
     def chord_error_from_stack(self, callback: Any, exc: BaseException | None = None) -> Any:
         """Fail a body, and also what waits for it. Celery forgets an outer chord, and before 5.7 the later links."""
         waiting = list(_list_waiting(callback)) if _is_guarded(self) and exc is not None else []
-        if waiting and callback.get("subtask_type") != "group" and not callback.id:  # Celery 5.3 would raise.
-            callback["options"]["task_id"] = waiting[-1].id
         if not _is_from(self, _SQLALCHEMY):  # There Celery itself fails both chords.
             _leave_errbacks_to_outer_chords(callback, waiting)
         outcome = self._inherited.chord_error_from_stack(callback, exc)

@@ -1,7 +1,7 @@
 """Finds the tasks that a pool runs in spite of a lost connection, and keeps the worker from forgetting them."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any, Final
 
 from celery.concurrency.asynpool import AsynPool
@@ -27,7 +27,7 @@ def keeping_pooled(consumer: Any) -> Iterator[None]:
     else:
         requests = [each for each in requests if each._apply_result is not None]  # The others wait for a semaphore.
         is_resumed = any(lease_of(each.message) for each in requests)
-        with _without_flush(consumer, pool) if is_resumed else _keeping_accepted(pool):
+        with _without_flush(consumer, pool) if is_resumed else nullcontext():
             yield
         requests = [each for each in requests if each._apply_result() in pool._cache.values()]
     for request in requests:
@@ -50,11 +50,3 @@ def _without_flush(consumer: Any, pool: Any) -> Iterator[None]:
     for job in tuple(pool._cache.values()):  # The loop has dropped its writers, and a large task may be half written.
         if (writer := getattr(job, "_writer", lambda: None)()) in pool._active_writers:
             consumer.hub.add_writer(job._scheduled_for.inqW_fd, writer)
-
-
-@contextmanager
-def _keeping_accepted(pool: Any) -> Iterator[None]:
-    """Before Celery 5.6, the flush also forgets the running tasks, which would keep their slots."""
-    jobs = dict(pool._cache)
-    yield
-    pool._cache.update({number: job for number, job in jobs.items() if job._accepted and not job.ready()})

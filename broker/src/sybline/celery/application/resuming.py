@@ -14,7 +14,6 @@ from celery.worker import state
 from sybline.amqp_codec import extensions
 from sybline.celery.application.locks import RetryingBlueprint
 from sybline.celery.application.pooled import keeping_pooled, list_pooled
-from sybline.celery.application.slots import reduces_prefetch
 from sybline.celery.application.stopping import StoppingConsumer
 from sybline.celery.application.unknown_tasks import UnknownTasks
 from sybline.celery.links import AmqpLink, lease_of
@@ -95,10 +94,8 @@ class ResumingConsumer(StoppingConsumer):
         return handle if channel is None else lambda message: handle(message) if channel.receive(message) else None
 
     def on_connection_error_after_connected(self, exc: Exception) -> None:
-        self._has_lost_connection, prefetch = True, self.initial_prefetch_count
+        self._has_lost_connection = True
         self._inherited.on_connection_error_after_connected(exc)
-        if not reduces_prefetch(self.app):  # Celery 5.3 lacks that setting, and its reduction can last for good.
-            self.initial_prefetch_count, self._maximum_prefetch_restored = prefetch, True
 
     def on_close(self) -> None:
         """Release the tasks that Celery drops, because it expects the broker to deliver them again."""

@@ -109,4 +109,4 @@ class Slots:
 
 def reduces_prefetch(app: Any) -> bool:
     """Return whether the application wants Celery to lower the prefetch after a reconnect."""
-    return bool(app.conf.get("worker_enable_prefetch_count_reduction", False))
+    return bool(app.conf.worker_enable_prefetch_count_reduction)

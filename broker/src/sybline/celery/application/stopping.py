@@ -39,9 +39,8 @@ class StoppingConsumer(Extension):
         self._late_messages: list[Any] = []  # The prefetch bounds them.
         self._requeue_timer = threading.Timer(_REQUEUE_AFTER_S, self._requeue_late_messages)
         self._inherited.__init__(*values, **options)
-        if patches.SOFT_SHUTDOWN.is_needed:
-            wait = self.controller.wait_for_soft_shutdown
-            patches.SOFT_SHUTDOWN.apply(self.controller, partial(self._wait_for_soft_shutdown, wait))
+        wait = self.controller.wait_for_soft_shutdown
+        patches.SOFT_SHUTDOWN.apply(self.controller, partial(self._wait_for_soft_shutdown, wait))
 
     def _wait_for_soft_shutdown(self, wait: Callable[[], None]) -> None:
         if state.active_requests:
@@ -57,7 +56,7 @@ class StoppingConsumer(Extension):
             self._inherited.start()
         except WorkerShutdown:
             self._is_stopping = True
-            can_run_loop = self.task_consumer and self.hub and self.hub.readers  # Older releases have reset it.
+            can_run_loop = self.task_consumer and self.hub and self.hub.readers  # A lost connection resets the hub.
             if can_run_loop and isinstance(self.pool, prefork.TaskPool):
                 ignore_errors(self, self._wait_for_starts)
             raise

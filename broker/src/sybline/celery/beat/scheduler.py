@@ -207,7 +207,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             self.__is_closed = True
             self.drop_connection()
         super().close()
-        self.drop_connection()  # Celery 5.5 leaves the connection open.
+        self.drop_connection()  # Celery 5.6 leaves the connection open.
 
     def _ensure_connected(self) -> Any:  # See `patches.BEAT_CONNECTION`.
         connection = self.connection

@@ -26,9 +26,10 @@ from sybline.util.durations import to_seconds
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
 
 if find_spec("celery") is not None:
-    from sybline.celery.transport.worker import check_versions, patch_workers_on_init
+    from sybline.celery import used_names
+    from sybline.celery.transport.worker import patch_workers_on_init
 
-    check_versions()
+    used_names.check("transport")
     patch_workers_on_init()
 urls.patch_kombu_url_parser()
 

@@ -16,8 +16,6 @@ from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Any, Final
 
-import celery
-import kombu
 from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps, signals
 from kombu.exceptions import ContentDisallowed, DecodeError
@@ -35,14 +33,6 @@ from sybline.util.error_texts import describe_error
 _IN_PROCESS_POOLS: Final = {f"celery.concurrency.{name}" for name in ("solo", "thread", "gevent", "eventlet")}
 _RESUME_WAIT_S: Final = 0.2  # How long a task that waits for a resume blocks the worker at a time.
 log = logging.getLogger(__name__)
-
-
-def check_versions() -> None:
-    """Raise RuntimeError if Celery or kombu lacks the private names that this transport uses."""
-    if min(celery.VERSION[:2], kombu.VERSION[:2]) < (5, 5):
-        found = f"Celery {celery.__version__} and kombu {kombu.__version__}"
-        raise RuntimeError(f"sybline:// needs Celery and kombu 5.5 or later, not {found}; upgrade them, or use amqp://")
-    used_names.check("transport")
 
 
 def patch_workers_on_init() -> None:
@@ -75,7 +65,7 @@ class SyblineWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not chec
 
 
 def _mask_failover_urls(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-    """Return the worker's statistics without the passwords that Celery 5.5 leaves in its failover URLs."""
+    """Return the worker's statistics without the passwords that Celery 5.6 leaves in its failover URLs."""
     shown = stats()
     broker = shown.get("broker")
     if isinstance(broker, dict):

@@ -1,4 +1,4 @@
-"""A project's tests that pass with the fixtures of 0.9.0 or of 0.10.0."""
+"""A project's tests that pass with the fixtures of the last release too."""
 
 import pytest
 from celery import Celery
