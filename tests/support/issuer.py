@@ -71,7 +71,7 @@ class Issuer:
 
     def token(self, life_s: float = 600, headers: Mapping[str, Any] = {}, **given: Any) -> str:
         payload = json.dumps(self.claims(life_s, **given)).encode()
-        return jwt.api_jws.encode(payload, *self.keys[self.kid], {"kid": self.kid, **headers})
+        return jwt.api_jws.encode(payload, jwt.Key.load(*self.keys[self.kid]), headers={"kid": self.kid, **headers})
 
     def as_provider(self) -> dict[str, str]:
         """Return the section `oidc` of a member that trusts it."""

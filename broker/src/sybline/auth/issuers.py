@@ -164,7 +164,7 @@ def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> 
 
 def _is_signed_by(token: str, key: Any, algorithm: str) -> bool:
     try:
-        jwt.api_jws.decode_complete(token, key, [algorithm])
+        jwt.api_jws.decode_complete(token, jwt.Key.load(key, algorithm))
     except jwt.PyJWTError:
         return False
     return True

@@ -30,9 +30,9 @@ async def test_invalid_tokens_get_a_generic_error_and_the_cause_is_logged(site: 
     kid, unknown_key = {"kid": provider.kid}, ec.generate_private_key(ec.SECP256R1())
     own_key = {"jku": f"{other.url}/keys", "x5u": other.url, "jwk": other.jwks["keys"][0]}
     cases = {
-        "signature does not match": jwt.encode(provider.claims(), unknown_key, "ES256", kid),
+        "signature does not match": jwt.encode(provider.claims(), jwt.Key.load(unknown_key, "ES256"), headers=kid),
         "algorithm 'none'": jwt.encode(provider.claims(), None, "none", kid),
-        "algorithm 'HS256'": jwt.encode(provider.claims(), "k" * 32, "HS256", kid),
+        "algorithm 'HS256'": jwt.encode(provider.claims(), jwt.Key.load("k" * 32, "HS256"), headers=kid),
         f"no signing key '{other.kid}'": other.token(iss=provider.url, headers=own_key),
         f"issuer '{other.url}' is not trusted": other.token(),
         "issuer None": provider.token(iss=None),
