@@ -2,7 +2,6 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from threading import get_ident
 
 from sybline.client import forks
 
@@ -11,20 +10,18 @@ class LoopBound(ABC):
     """The mixin that binds a `Connection` to one event loop and one process."""
 
     _loop: asyncio.AbstractEventLoop | None = None
-    _thread = 0  # The loop's thread.
-    _process = 0  # That thread's process.
+    _process = 0  # The loop's process.
 
     @abstractmethod
     def _on_first_use(self) -> None: ...
 
     def loop(self) -> asyncio.AbstractEventLoop:
         """Return the running event loop, binding to it on first use. Raise RuntimeError in any other loop."""
-        loop = self._loop
-        if loop is not None and self._thread == get_ident() and self._process == forks.process and loop.is_running():
-            return loop  # A thread runs one loop at a time, and looking it up takes a system call before Python 3.12.
         loop = asyncio.get_running_loop()
+        if loop is self._loop and self._process == forks.process:
+            return loop  # The full check below takes a system call.
         if self._loop is None:
-            self._loop, self._thread, self._process = loop, get_ident(), forks.detect_fork()
+            self._loop, self._process = loop, forks.detect_fork()
             self._on_first_use()
         self.check_process()
         if self._loop is not loop:

@@ -19,7 +19,7 @@ class Pause:
     async def wait(self, most_s: float) -> None:
         """Sleep for `most_s` seconds, or until `end` is called."""
         try:
-            async with asyncio.timeout(most_s):  # `wait_for` of Python 3.11 may swallow a cancellation
+            async with asyncio.timeout(most_s):
                 await self._asked.wait()
         except TimeoutError:
             return

@@ -199,7 +199,7 @@ async def logins(store: SessionStore) -> AsyncIterator[None]:
     load = [asyncio.create_task(_log_in_until(ended, store, bytes([number]))) for number in range(LOGINS)]
     try:
         yield
-    finally:  # not by cancelling: `wait_for` of Python 3.11, which redis calls, may swallow that
+    finally:
         ended.set()
         await asyncio.gather(*load)
 
