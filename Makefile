@@ -19,11 +19,12 @@ RUN_SUITE = $(MAKE) --no-print-directory -f tests/suites.mk BIN=$(BIN) PYTHON=$(
 help:
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z].*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
 
-# An existing environment keeps its Python. Another one would leave it with a mixture of both.
+IS_SUPPORTED := import sys; sys.exit(sys.version_info < (3, 14))
+# An existing environment keeps its Python unless that is too old. Another one would leave it with a mixture of both.
 define create_venv
-@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' \
+@$(PYTHON) -c '$(IS_SUPPORTED)' \
   || { echo "Sybline needs Python 3.14 or newer; $$($(PYTHON) --version) is too old. Set PYTHON=…"; exit 1; }
-@[ -x $(1)/bin/python -a -x $(1)/bin/pip ] || $(PYTHON) -m venv $(1)
+@[ -x $(1)/bin/pip ] && $(1)/bin/python -c '$(IS_SUPPORTED)' || $(PYTHON) -m venv --clear $(1)
 endef
 
 # $(call install,installer,requirements): into .venv, and the project itself. Packages without a wheel are built with the hashed tools.
@@ -98,10 +99,10 @@ lock: .venv-tools/.synced  ## resolve the requirements again, keeping versions t
 	$(COMPILE) --all-extras --group dev pyproject.toml -o requirements/dev.txt
 	for extra in broker operator; do \
 	  $(COMPILE) --extra $$extra -c requirements/dev.txt pyproject.toml -o requirements/$$extra.txt || exit 1; done
-	for group in build lock peers fuzz; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
+	for group in build lock peers fuzz uwsgi; do $(COMPILE) --group $$group -o requirements/$$group.txt || exit 1; done
 	$(COMPILE) --extra celery --extra dramatiq --group comparison pyproject.toml -o requirements/comparison/base.txt
 	for group in celery-5.6 celery-batches django-outboxes sentry-2.53 time-machine; do \
-	  $(COMPILE) --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
+	  $(COMPILE) --no-config --no-deps --group $$group -o requirements/comparison/$$group.txt || exit 1; done
 
 proto: sync  ## regenerate the code of the wire contracts
 	$(BIN)/python proto/generate.py
@@ -116,12 +117,12 @@ references: sync  ## write the generated parts of the manual: references, the in
 pictures: sync  ## the pictures in docs/console.md (needs chromium)
 	$(BIN)/python -m tests.repository.pictures
 
-rule-logs: sync  ## let the releases write the logs of new or changed scenarios of versioned rules
+rule-logs: sync  ## let the last release write the logs of new or changed scenarios of versioned rules
 	$(BIN)/python -m tests.unit.broker.state_machine.releases
 
 ##@ Images and releases
-# python:3.12-slim for all platforms. Renew it for fixes of the system below Python; BASE=python:3.12-slim where there is no registry.
-BASE ?= python@sha256:aa943ce411423c7582288f18707ff66eddcbaeb510502d747a72aeb34f30d159
+# python:3.15-slim for all platforms. Renew it for fixes of the system below Python; BASE=python:3.15-slim where there is no registry.
+BASE ?= python@sha256:65a65fc7b30b06cb6df4930fd4650697cb23f4c2698ab81fc87e4b031bc36928
 
 image:  ## build the broker's image (needs a Docker engine); TAG=… instead of the version
 	docker build --build-arg BASE=$(BASE) -f broker/Dockerfile -t sybline:$(TAG) .
@@ -130,7 +131,7 @@ operator-image:  ## build the operator's image (needs a Docker engine); TAG=… 
 	docker build --build-arg BASE=$(BASE) -f operator/Dockerfile -t sybline-operator:$(TAG) .
 
 base:  # the pinned base under the tag that the Dockerfiles name, for builds that pass none
-	docker pull -q $(BASE) && docker tag $(BASE) python:3.12-slim
+	docker pull -q $(BASE) && docker tag $(BASE) python:3.15-slim
 
 DIST ?= dist
 release: sync  ## push images and charts to REGISTRY=HOST[:PORT][/PATH], and write the other files into dist/

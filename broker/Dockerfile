@@ -1,7 +1,7 @@
 # The broker's image: a virtual environment from the hashed lock, non-root, nothing to compile at start.
 # `make image` and `make operator-image` pass the base by its digest. The default is its tag, because an engine without a
 # registry, such as the one of the end-to-end tests, has the base under that name only.
-ARG BASE=python:3.12-slim
+ARG BASE=python:3.15-slim
 # Only this stage runs commands, and on the builder's own processor, so a build for another one needs no emulator.
 FROM --platform=${BUILDPLATFORM:-linux} ${BASE} AS build
 WORKDIR /src

@@ -1,7 +1,7 @@
 # The broker's image has Python and the package sybline. An image of your own would install sybline[celery].
 FROM sybline:0.11.0
 USER root
-RUN pip install --no-cache-dir --disable-pip-version-check 'celery==5.7.*' 'django==5.2.*'
+RUN pip install --no-cache-dir --disable-pip-version-check 'celery==5.7.*' 'django==6.1.*'
 COPY shop /app/shop
 USER 10001:10001
 WORKDIR /app

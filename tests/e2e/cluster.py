@@ -24,7 +24,7 @@ from typing import Final, Protocol
 from charts.generate import VERSION
 from tests.e2e import kind
 from tests.e2e.chosen import VARIABLE, is_chosen, use_chosen_cluster
-from tests.e2e.images import EXTRAS, ROOT, Images, build, build_extra, wanted_images
+from tests.e2e.images import EXTRAS, ROOT, Images, base_pythons, build, build_extra, wanted_images
 from tests.e2e.kube import Failed, Json, run
 from tests.e2e.processes import follow, stream
 
@@ -246,13 +246,14 @@ class Local:
 
     def add_image(self, extra: str) -> None:
         """Build it, and load it into the nodes."""
-        self._build(wanted_images(), deadline_s=START_S)
+        self._build(wanted_images(), extra, deadline_s=START_S)
         with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
             stream(["docker", "save", "-o", archive.name, build_extra(extra, network="host")], deadline_s=LOAD_S)
             stream([script("load-image"), archive.name], deadline_s=LOAD_S)
 
-    def _build(self, images: Images, *, deadline_s: float) -> None:
-        stream([script("base-image"), "3.12"], deadline_s=deadline_s)
+    def _build(self, images: Images, *extras: str, deadline_s: float) -> None:
+        for version in sorted(base_pythons(*extras)):  # The engine has no registry, and loads them at its start.
+            stream([script("base-image"), version], deadline_s=deadline_s)
         if not _is_listening(_state("engine") / "engine" / "docker.sock"):
             _remember("engine")
         engine = [script("engine"), "start"]

@@ -5,6 +5,8 @@ It replaces the CRDs, so it cannot run beside other tests. No pod runs.
 
 import json
 import subprocess
+import tempfile
+from pathlib import Path
 from typing import Final
 
 from sybline_operator.resource.definitions import build_crds
@@ -12,8 +14,9 @@ from tests.e2e.chosen import use_or_exit
 from tests.e2e.installation import CRD, OPERATOR_CHART, RELEASE
 from tests.e2e.kube import COMMAND_S, Json, Kube, run, wait_for
 from tests.e2e.readme import OPERATOR_NAMESPACE, POLICY, make_room, uninstall
-from tests.support.releases import FOURTH, installed
+from tests.support.repository import ROOT
 
+OLDER_RELEASE: Final = "10476805"  # 0.4.0. Only its chart and its manifest are used.
 NOWHERE: Final = "--set=nodeSelector.no-such-node=here"
 KINDS: Final = "crd,deployment,service,serviceaccount,networkpolicy,pdb,role,rolebinding,clusterrole,clusterrolebinding"
 NEW_FIELD: Final = {"type": "NodePort"}  # The older CRD has no `externalService`.
@@ -49,9 +52,8 @@ def _expect_denied(kube: Kube, *commands: list[str]) -> None:
     assert kube.get("syb", "orders")["spec"].get("externalService") == NEW_FIELD
 
 
-def try_downgrades(kube: Kube) -> None:
-    """Upgrade from an older chart, try to go back in every way, and then go back as the manual says."""
-    source = installed(FOURTH).source
+def try_downgrades(kube: Kube, source: Path) -> None:
+    """Upgrade from the chart in `source`, try to go back in every way, and then go back as the manual says."""
     chart, manifest = str(source / "charts/sybline-operator"), str(source / "operator/install.yaml")
     untitled = json.dumps([{"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/title"}])
     probe = ["kubectl", "patch", "crd", CRD, "--type=json", "-p", untitled, "--dry-run=server"]
@@ -94,7 +96,10 @@ def main() -> None:
     delete_crds = ["kubectl", "delete", "crd", *crds, "--ignore-not-found"]
     try:
         run(delete_crds)  # Those of earlier runs have other field managers.
-        try_downgrades(kube)
+        with tempfile.TemporaryDirectory() as source:
+            run(["git", "-C", str(ROOT), "archive", f"--output={source}/tar", OLDER_RELEASE, "charts", "operator"])
+            run(["tar", "-xf", f"{source}/tar", "-C", source])
+            try_downgrades(kube, Path(source))
     finally:
         uninstall(kube)
         run(delete_crds)

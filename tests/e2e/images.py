@@ -1,6 +1,7 @@
 """The two images of the working tree. Their tag is a hash of their content, so an unchanged tree builds nothing."""
 
 import hashlib
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -8,7 +9,7 @@ from typing import Final
 from charts.generate import VERSION
 from tests.e2e.kube import Failed, run
 from tests.e2e.processes import stream
-from tests.support.releases import LATEST, SECOND, installed
+from tests.support.releases import LATEST, installed
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 CONTEXT: Final = (
@@ -21,9 +22,8 @@ CONTEXT: Final = (
     "operator/src/**/*",
 )  # as .dockerignore has it
 DOCKERFILES: Final = {"broker": "broker/Dockerfile", "operator": "operator/Dockerfile"}
-# Only long runs need these: the example, and the brokers of the last release and of the last without online backups.
-_RELEASES: Final = {"release": LATEST, "without-backups": SECOND}
-EXTRAS: Final = {"shop": f"django-shop:{VERSION}"} | {name: f"sybline:release-{at}" for name, at in _RELEASES.items()}
+# Only long runs need these: the example, and the broker of the last release.
+EXTRAS: Final = {"shop": f"django-shop:{VERSION}", "release": f"sybline:release-{LATEST}"}
 BUILD_S: Final = 1_200.0  # the first time; later the layers with the requirements exist
 
 
@@ -77,9 +77,16 @@ def build_extra(name: str, *, network: str = "default") -> str:
     if name == "shop":
         context, file = ROOT / "examples/django-shop", "Dockerfile"
     else:
-        context, file = installed(_RELEASES[name]).source, DOCKERFILES["broker"]
+        context, file = installed().source, DOCKERFILES["broker"]
     _build(file, EXTRAS[name], network, context)
     return EXTRAS[name]
+
+
+def base_pythons(*extras: str) -> set[str]:
+    """Return the versions of Python on whose images those of this tree and these EXTRAS are built."""
+    trees = [ROOT, *([installed().source] if "release" in extras else [])]
+    texts = ((tree / file).read_text() for tree in trees for file in DOCKERFILES.values())
+    return {version for text in texts for version in re.findall(r"^ARG BASE=python:(.+)-slim$", text, re.MULTILINE)}
 
 
 def _build(file: str, image: str, network: str, context: Path) -> None:

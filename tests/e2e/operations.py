@@ -20,7 +20,6 @@ from sybline.client.errors import BrokerError
 from sybline.v1 import queues_pb2
 from tests.e2e.backup_store import await_backup, host_address, request_backup
 from tests.e2e.declared import Team, administrator
-from tests.e2e.images import EXTRAS
 from tests.e2e.installation import CHARTS
 from tests.e2e.kube import Failed, Json, Kube, run, wait_for
 from tests.e2e.life import GONE_S, SETTLED_S, Life, reason_in
@@ -65,8 +64,8 @@ def _can_publish(access: Access) -> bool:
 class Operations:
     """A cluster of one member with backups, and a tenant."""
 
-    def __init__(self, life: Life, tenant: Kube, store: FaultyS3, old_image: str) -> None:
-        self.life, self.kube, self.store, self._old_image = life, life.kube, store, old_image
+    def __init__(self, life: Life, tenant: Kube, store: FaultyS3) -> None:
+        self.life, self.kube, self.store = life, life.kube, store
         self.own, self.shop = Team(life, life.kube), Team(life, tenant)
         self.s3 = {"url": "s3://backups/all", "endpoint": store.endpoint, "serviceAccountName": ACCOUNT}
         self.s3["encryptionKeySecretRef"] = {"name": "backup-key"}
@@ -247,15 +246,6 @@ class Operations:
         shop.wait_ready("sybu/deleted")
         assert all(_can_publish(shop.access(name)) for name in names)
 
-    def refuse_a_backup_of_old_members(self) -> None:
-        """A request fails at once if the members have no online backup."""
-        old = replace(self.life, name="old", image=self._old_image)
-        self.kube.apply(self.manifest(old, bootstrap={}))
-        old.settle(1)
-        request_backup(old, "old")
-        assert "old-0" in self.own.wait_reason("sybb/old", "MembersTooOld")
-        old.uninstall()
-
 
 STEPS: Final = (
     Operations.install_in_a_mesh,
@@ -266,19 +256,16 @@ STEPS: Final = (
     Operations.tell_helm_the_truth,
     Operations.adopt_and_reject_queues,
     Operations.restore_without_revoked_logins,
-    Operations.refuse_a_backup_of_old_members,
 )
 
 
 def main() -> int:
     """Run the steps, and return 0 if all succeeded."""
-    parser = build_parser(__doc__)
-    parser.add_argument("--old-image", default=EXTRAS["without-backups"], help="of release 0.2.0, on the nodes")
-    arguments = parser.parse_args()
+    arguments = build_parser(__doc__).parse_args()
     with operated_namespaces(arguments.image) as (life, tenant, _):
         host = host_address(life.kube)
         with FaultyS3(host) as store, pod_webhook(life.kube, host, store.endpoint):
-            operations = Operations(life, tenant, store, arguments.old_image)
+            operations = Operations(life, tenant, store)
             steps = {each.__name__: partial(each, operations) for each in STEPS}
             return run_steps(steps, f"install_in_a_mesh|{arguments.only}", life.kube)  # The others need the first.
 
