@@ -3,6 +3,8 @@ SHELL := /bin/bash
 SUITES := $(lastword $(MAKEFILE_LIST))
 RUN = $(MAKE) --no-print-directory -f $(SUITES)
 WORKERS ?= 2
+# $(call oldest_venv,directory): an empty environment on the oldest Python that the package supports.
+oldest_venv = .venv-tools/bin/uv venv -q --clear --python $(shell sed -nE 's/^requires-python = ">=([0-9.]+)".*/\1/p' pyproject.toml) $(1)
 .PHONY: $(shell sed -nE 's/^([a-z0-9-]+):.*/\1/p' $(SUITES))
 
 help:
@@ -46,11 +48,10 @@ unit:  ## tests without processes: unit, property, replay, simulation
 # Of the quick tests, those that call other packages most.
 LOWEST_TESTS := tests/unit/broker/api tests/unit/broker/auth tests/unit/broker/celery tests/unit/broker/config tests/unit/broker/http \
   tests/unit/broker/service tests/unit/broker/telemetry tests/unit/broker/tls tests/unit/operator
-lowest:  ## quick tests with the oldest packages that pyproject.toml allows, in build/lowest
-	@mkdir -p build
-	.venv-tools/bin/uv venv -q --clear --python $(PYTHON) build/lowest
+lowest:  ## quick tests with the oldest Python and packages that pyproject.toml allows, in build/lowest
+	$(call oldest_venv,build/lowest)
 	.venv-tools/bin/uv pip compile -q --resolution lowest-direct --python build/lowest/bin/python --all-extras pyproject.toml \
-	  -c <(printf '%s>=5.5\n' celery kombu) -o build/lowest.txt  # These tests use sybline://, which needs 5.5.
+	  >build/lowest.txt
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python -r build/lowest.txt \
 	  $$(sed -nE 's/^((hypothesis|pytest|pika|pamqp|cronsim|greenlet|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python --no-deps -e .
@@ -59,14 +60,15 @@ lowest:  ## quick tests with the oldest packages that pyproject.toml allows, in 
 installs:  ## the wheel alone and with each extra, and the client on its lowest dependencies; K=expression
 	$(BIN)/pytest --durations=5 -o tmp_path_retention_policy=failed -k '$(K)' tests/repository/release/installs.py
 
-# Those that start the most: members by `sybline dev`, commands, the client, the operator.
-NEWEST_TESTS := tests/integration/commands/test_dev.py tests/unit/broker/cli tests/unit/broker/client tests/unit/operator
-newest:  ## tests with a newer Python, in build/newest (NEWEST=version or path, default 3.14)
-	@mkdir -p build
-	.venv-tools/bin/uv venv -q --clear --python $(or $(NEWEST),3.14) build/newest
-	.venv-tools/bin/uv pip install -q --python build/newest/bin/python -r requirements/dev.txt
-	.venv-tools/bin/uv pip install -q --python build/newest/bin/python --no-deps -e .
-	build/newest/bin/python -m pytest -n $$(($(WORKERS) + 1)) -m "not kubernetes" --durations=10 $(NEWEST_TESTS)
+# What runs inside applications: the clients, the frameworks' extensions, and the broker for users' tests.
+OLDEST_TESTS := tests/integration/clients/forking_servers.py $(wildcard tests/unit/broker/test_dramatiq*.py) \
+  $(addprefix tests/unit/broker/,client celery testing test_annotations.py) tests/integration/clients/test_*client.py \
+  tests/frameworks/jobs$(if $(SHORT),/test_celery_pools.py tests/frameworks/jobs/test_dramatiq.py)
+oldest:  ## the tests of clients and frameworks on the oldest supported Python, also under uWSGI and Gunicorn (needs a C compiler); SHORT=1: few real workers
+	$(call oldest_venv,build/oldest)
+	.venv-tools/bin/uv pip install -q --python build/oldest/bin/python -r requirements/dev.txt -r requirements/uwsgi.txt
+	.venv-tools/bin/uv pip install -q --python build/oldest/bin/python --no-deps -e .
+	build/oldest/bin/python -m pytest -n $$(($(WORKERS) + 1)) --durations=10 -o tmp_path_retention_policy=failed $(OLDEST_TESTS)
 
 celery:  ## the integration suites of kombu and Celery, in build/celery-suites (needs redis-server); ONLY="kombu tasks", SETUP=1, AMQP=1
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
@@ -74,22 +76,22 @@ celery:  ## the integration suites of kombu and Celery, in build/celery-suites (
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.frameworks.celery_suites $(ONLY)
 
-jobs:  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, taskiq, and Django's tasks; DJANGO_PYTHON=version or path (default 3.12)
+jobs:  ## real workers: each shape of a task against each outcome on the newest and the oldest Celery, taskiq, and Django's tasks
 	JOBS_PYTHON=$(abspath $(BIN))/python $(BIN)/pytest tests/frameworks/jobs
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/jobs
-	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . celery==5.5.0 gevent 'taskiq==0.13.*' taskiq-aio-pika
+	.venv-tools/bin/uv pip install -q --python build/jobs/bin/python -e . 'celery==5.6.*' gevent 'taskiq==0.13.*' taskiq-aio-pika
 	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/frameworks/jobs/taskiq_column.py \
 	  tests/frameworks/jobs/test_celery_workers.py tests/frameworks/jobs/test_celery_pools.py tests/frameworks/jobs/test_celery_slots.py
-	.venv-tools/bin/uv venv -q --clear --python $(or $(DJANGO_PYTHON),3.12) build/django
+	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/django
 	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
 	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/django_tasks.py
 
-comparison:  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression, RELEASE=commit, ORACLE=commit
-	COMPARISON_FORM=$(FORM) COMPARISON_ORACLE=$(ORACLE) COMPARISON_RELEASE=$(RELEASE) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
+comparison:  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression
+	COMPARISON_FORM=$(FORM) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
 	  -o tmp_path_retention_policy=failed -k '$(K)' tests/frameworks/comparison
 
-released:  ## the last release's own tests of public behaviour, against this program; RELEASE=commit, K=expression
-	$(BIN)/python -m tests.upgrades.released $(RELEASE:%=--release %) -q -n $$(($(WORKERS) + 1)) --dist loadfile --durations=5 \
+released:  ## the last release's own tests of public behaviour, against this program; K=expression
+	$(BIN)/python -m tests.upgrades.released -q -n $$(($(WORKERS) + 1)) --dist loadfile --durations=5 \
 	  -o tmp_path_retention_policy=failed -k '$(K)'
 
 # A test that has passed runs again once the product has changed.
@@ -99,7 +101,7 @@ long:  ## the long forms, of which CI runs a share; it resumes where it stopped;
 	$(if $(filter-out $(LONG_PARTS),$(ONLY)),$(error the parts are $(LONG_PARTS); not $(ONLY)))
 	TESTS_LONG_PASSED=$(CURDIR)/build/long/$(PRODUCT_SUM).txt $(RUN) -k ONLY= FORM=long $(or $(ONLY),$(LONG_PARTS))
 
-permissions:  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
+permissions:  ## random permissions on all interfaces, and the recorded verdicts of 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/unit/broker/permissions/test_properties.py
 
 logins:  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
@@ -127,19 +129,22 @@ amqp:  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Mave
 	$(BIN)/python -m tests.interop.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
 	  $(if $(RELEASE),--release $(RELEASE)) $(if $(SEED),--seed $(SEED)) $(if $(N),--sequences $(N)) $(ONLY)
 
-fuzz-amqp:  ## fuzz the AMQP codec and whole connections, in build/fuzz; SECONDS=n for each (default 100), ONLY=codec or connection
-	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
-	for target in $(or $(ONLY),codec connection); do \
-	  PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.simulation.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
+fuzz-venv:  # atheris has no build for Python 3.15.
+	$(call oldest_venv,build/fuzz/venv)
+	.venv-tools/bin/uv pip install -q --python build/fuzz/venv/bin/python -r requirements/dev.txt -r requirements/fuzz.txt
+	.venv-tools/bin/uv pip install -q --python build/fuzz/venv/bin/python --no-deps -e .
 
-fuzz-grpc:  ## fuzz whole connections of the nghttp2 engine, in build/fuzz; SECONDS=n (default 180)
-	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
-	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.simulation.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
+fuzz-amqp: fuzz-venv  ## fuzz the AMQP codec and whole connections, in build/fuzz; SECONDS=n for each (default 100), ONLY=codec or connection
+	for target in $(or $(ONLY),codec connection); do \
+	  build/fuzz/venv/bin/python -m tests.simulation.amqp_fuzz $$target -max_total_time=$(or $(SECONDS),100) || exit 1; done
+
+fuzz-grpc: fuzz-venv  ## fuzz whole connections of the nghttp2 engine, in build/fuzz; SECONDS=n (default 180)
+	build/fuzz/venv/bin/python -m tests.simulation.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
 
 # One worker more than there are cores, because these tests wait for processes. The data of all would take over 25 GB.
 integration:  ## tests with real processes on loopback
 	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 \
-	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/frameworks/jobs tests/upgrades/mixed tests/support
+	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/frameworks/jobs tests/upgrades/mixed tests/upgrades/stored tests/support
 
 backup-interference:  ## an outage, and another command, at each request of each backup command
 	BACKUP_TRIALS=1/1 $(BIN)/pytest tests/integration/backups/test_backup_interference.py
@@ -206,7 +211,6 @@ e2e-tenants:  ## queues and users across namespaces, 1,000 of them, and without 
 	$(E2E) e2e-tenants-here
 
 e2e-operations: LONG = 1
-e2e-operations: EXTRA_IMAGE = without-backups
 e2e-operations:  ## backups, restores and Helm with sidecars, quotas and revoked logins; as e2e-crash
 	$(E2E) e2e-operations-here
 
@@ -254,7 +258,7 @@ e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants $(SCENARIO_OPTIONS)
 
 e2e-operations-here:
-	$(BIN)/python -m tests.e2e.operations $(SCENARIO_OPTIONS) $(if $(OLD_IMAGE),--old-image $(OLD_IMAGE))
+	$(BIN)/python -m tests.e2e.operations $(SCENARIO_OPTIONS)
 
 e2e-workers-here:
 	$(BIN)/python -m tests.e2e.workers $(SCENARIO_OPTIONS) --packages build/e2e/celery \

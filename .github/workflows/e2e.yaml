@@ -18,7 +18,7 @@ env:
   TESTS_MUST_RUN: "1"
 jobs:
   e2e:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-24.04  # Later runners have no conda.
     timeout-minutes: ${{ matrix.suite == 'core' && 60 || 270 }}
     strategy:
       fail-fast: false
@@ -42,13 +42,16 @@ jobs:
           fetch-depth: 0  # for tests that run an earlier release
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: requirements/dev.txt
+      - uses: actions/setup-go@d8cbb8045d7f43706b9177cceb36c1f91a6644d5  # v7.1.0
+        with:
+          go-version: "1.27"
+          cache: false
       - name: Install kind, Helm and the kubectl of the node image
         env:
           GOBIN: ${{ runner.temp }}/bin
-          GOTOOLCHAIN: auto
           HELM: ${{ matrix.helm }}
         run: |
           go install "sigs.k8s.io/kind@$KIND"
@@ -57,6 +60,7 @@ jobs:
           chmod +x "$GOBIN/kubectl"
           echo "$GOBIN" >>"$GITHUB_PATH"
       - run: make sync
+      - run: .venv-tools/bin/uv python install --no-config 3.12  # for the last release
       - run: make base  # so that the images are tested on what releases are built on
       - if: matrix.suite != 'workers'
         name: Install SeaweedFS, the S3 server of the backup scenarios

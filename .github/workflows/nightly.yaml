@@ -11,7 +11,7 @@ env:
 jobs:
   nightly:
     name: ${{ matrix.suite }}
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-24.04  # Later runners have no conda.
     timeout-minutes: 180
     strategy:
       fail-fast: false
@@ -52,14 +52,32 @@ jobs:
           fetch-depth: 0  # for tests that run an earlier release
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
-          python-version: "3.11"
+          python-version: |  # that of the last release, the oldest supported one, and the default
+            3.12
+            3.14
+            3.15
           cache: pip
           cache-dependency-path: requirements/dev.txt
+      - uses: actions/setup-go@d8cbb8045d7f43706b9177cceb36c1f91a6644d5  # v7.1.0
+        with:
+          go-version: "1.27"
+          cache: false
+      - uses: actions/setup-java@d1374f8ac74474200d16ef8ecee22c7ae7a51880  # v6.3.0
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce  # v7.2.0
+        with:
+          node-version: "26"
       - name: Install Redis, PostgreSQL, jq, the Nagios checks, and a libnghttp2 with the fixes that the gRPC engine requires
         run: |
           sudo apt-get update -qq
           sudo apt-get install -qq --no-install-recommends redis-server postgresql jq nagios-plugins-rabbitmq libnghttp2-14
           echo "$CONDA/condabin" >>"$GITHUB_PATH"  # installs RabbitMQ
+      - name: Install Maven 3.10
+        run: |
+          mvn -q dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory="$RUNNER_TEMP"
+          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
       - if: matrix.suite == 'examples'
         name: Install grpcurl
         run: |
@@ -76,5 +94,5 @@ jobs:
           path: |
             build/amqp-suites/work
             build/fuzz
-            !build/fuzz/packages
+            !build/fuzz/venv
           if-no-files-found: ignore

@@ -24,7 +24,7 @@ jobs:
           fetch-depth: 0  # the complexity check compares with a release
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       - name: check the tag
         run: |
           version=$(python -c 'import tomllib; print(tomllib.load(open("pyproject.toml", "rb"))["project"]["version"])')
@@ -47,7 +47,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97  # v7.0.0
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       # A new build has other digests, so it must not replace the images of a finished release.
       - name: check that the release is unfinished
         env:

@@ -31,7 +31,7 @@ from tests.support.preloaded import PROGRAM, SMALL_FILES, Forked, Starter
 from tests.support.waiting import HANG_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
-SYBLINE = PROGRAM  # Not always in .venv: `make test SUITE=newest` has its own.
+SYBLINE = PROGRAM  # Not always in .venv: `make test SUITE=oldest` has its own.
 ADMIN, ADMIN_PASSWORD = "sybline", "correct horse battery"
 START_S = HANG_S  # three at once, on a slow machine that runs other tests, too
 LEADER_S = HANG_S
@@ -43,6 +43,8 @@ STOPPED_S = 90.0  # a member that stops may wait 25 s for its calls
 DRAIN_S = "0.2"
 # For tests in which only a defect may change the leader: a machine that stands still for a second or two must not.
 STEADY = {"ELECTION_TIMEOUT": "4"}
+# As in pytest's own process. A ResourceWarning comes from a finalizer, where it cannot raise.
+STRICT_WARNINGS = {"PYTHONWARNINGS": "error,ignore::ResourceWarning"}
 # A channel that notices a returned member soon; the defaults wait up to 120 s.
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.initial_reconnect_backoff_ms", 100),
@@ -110,10 +112,10 @@ class Member:
         self.log_file.write(f"--- start {self.starts + 1} ---\n".encode())
         self.log_file.flush()
         environment = {**_clean_environment(), **self.environment}
-        if ENGINE != "auto" and self.program == SYBLINE:  # Earlier releases reject the setting.
-            environment = engine_settings(ENGINE) | environment
+        if self.program == SYBLINE:
+            environment = STRICT_WARNINGS | (engine_settings(ENGINE) if ENGINE != "auto" else {}) | environment
         if Member.starters is not None and self.program == PROGRAM:
-            shared = {name: environment.get(name, "") for name in ("LD_PRELOAD", SMALL_FILES)}
+            shared = {name: environment.get(name, "") for name in ("LD_PRELOAD", SMALL_FILES, *STRICT_WARNINGS)}
             log, key = self.log_file.name, str(shared)
             if key not in Member.starters:
                 Member.starters[key] = Starter({**_clean_environment(), **shared})

@@ -18,7 +18,6 @@ import pytest
 import yaml
 
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
-from tests.support.needs import missing
 from tests.support.ports import free_port
 from tests.support.waiting import wait_for
 from tests.unit.operator.api_stub import ApiStub
@@ -27,6 +26,7 @@ UV = ROOT / ".venv-tools/bin/uv"
 LOCK = ROOT / "requirements/dev.txt"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 EXTRAS = PROJECT["optional-dependencies"]
+OLDEST_PYTHON = PROJECT["requires-python"].removeprefix(">=")  # The lowest packages have no wheels for a later one.
 TIMEOUT_S = 400
 
 with_both_versions = pytest.mark.parametrize("versions", ["locked", "lowest"])
@@ -44,14 +44,15 @@ def run(*command, status=0, **options):
 class Install:
     """A new virtual environment. Its commands see neither the checkout nor the variables of this process."""
 
-    def __init__(self, directory, wheel, extra="", versions="locked", url=""):
+    def __init__(self, directory, wheel, extra="", versions="locked", url="", *, is_oldest=False):
         self.directory = directory
         self.python = directory / "venv/bin/python"
         self.environment = {"PATH": str(self.python.parent), "HOME": str(directory)}
         if url:
             self.environment["SYBLINE_URL"] = url
         shutil.copytree(Path(__file__).with_name("programs"), directory, dirs_exist_ok=True)
-        run(UV, "venv", "--python", sys.executable, directory / "venv")
+        python = OLDEST_PYTHON if is_oldest or versions == "lowest" else sys.executable
+        run(UV, "venv", "--python", python, directory / "venv")
         package = f"{wheel}[{extra}]" if extra else wheel
         if versions == "locked":
             self.add(package, "--constraint", LOCK)
@@ -62,11 +63,9 @@ class Install:
         run(UV, "pip", "install", "--python", self.python, *arguments, cwd=self.directory)
 
     def add_lowest(self, *arguments):
-        if sys.version_info >= (3, 13):
-            missing("the lowest grpcio has wheels only up to Python 3.12")
         self.add("--resolution=lowest-direct", "--upgrade", *arguments)
         shown = self.run("sybline", "version")
-        assert re.search(r"grpcio 1\.62\..* protobuf 4\.25\.", shown), "these floors are promised in docs/clients.md"
+        assert re.search(r"grpcio 1\.75\.1.* protobuf 5\.29\.", shown), "these floors are promised in docs/clients.md"
 
     def run(self, *command, status=0):
         return run(*command, status=status, cwd=self.directory, env=self.environment)
@@ -139,8 +138,6 @@ def test_celery_runs_a_task(tmp_path, wheel, url, amqp_port, versions, scheme):
     amqp_url = f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp_port}"
     install = Install(tmp_path, wheel, "celery", versions, url)
     install.environment["BROKER"] = amqp_url if scheme == "amqp" else url
-    if (versions, scheme) == ("lowest", "sybline"):
-        install.add("celery==5.5.0", "kombu==5.5.2")  # This transport rejects older ones.
     with install.running("celery", "-A", "use_celery", "worker", "--concurrency=1", "--without-mingle") as worker:
         try:
             assert install.run("python", "use_celery.py") == "5\n"
@@ -212,12 +209,11 @@ def write_kubeconfig(path, server):
 @pytest.fixture(scope="module")
 def downgraded(tmp_path_factory, wheel):
     """All extras and the tools of the tests, after an application has downgraded the client's packages."""
-    install = Install(tmp_path_factory.mktemp("downgraded"), wheel, ",".join(EXTRAS))
+    install = Install(tmp_path_factory.mktemp("downgraded"), wheel, ",".join(EXTRAS), is_oldest=True)
     tools = "pytest-asyncio", "pytest-timeout", "hypothesis", "opentelemetry-sdk", "pika", "pamqp", "cronsim"
-    install.add("--constraint", LOCK, *tools, "greenlet", "django-celery-beat")
-    install.add_lowest(
-        *PROJECT["dependencies"], "grpcio-health-checking>=1.62", "grpcio-reflection>=1.62", "grpcio-status>=1.62"
-    )
+    install.add("--override", LOCK, *tools, "greenlet", "django-celery-beat")
+    of_grpcio = (f"grpcio-{each}>=1.62" for each in ("health-checking", "reflection", "status"))
+    install.add_lowest(*PROJECT["dependencies"], *of_grpcio)
     return install
 
 
