@@ -13,6 +13,7 @@ import botocore.session
 from botocore import exceptions
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
+from botocore.httpsession import get_cert_path
 from botocore.parsers import ResponseParserError
 from urllib3.exceptions import HTTPError
 
@@ -89,6 +90,9 @@ class S3Store(ObjectStore):
         with normalized_aws_files() as copies:
             for variable, path in copies.items():
                 session.set_config_variable(_FILE_SETTINGS[variable], path)
+            # Without CAs of its own, an HTTPS proxy would get Python's strict context; see `outgoing_context`.
+            trusted = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE") or True
+            session.set_default_client_config(Config(proxies_config={"proxy_ca_bundle": get_cert_path(trusted)}))
             client = boto3.session.Session(botocore_session=session).client("s3", endpoint_url=endpoint, config=config)
             if (credentials := session.get_credentials()) is not None:
                 found = credentials.get_frozen_credentials()

@@ -73,6 +73,11 @@ def s3(server: TlsServer) -> None:
         S3Store("s3://bucket", server.url).get("key", 100)
 
 
+def s3_proxy(server: TlsServer) -> None:
+    with patch.dict("os.environ", https_proxy=server.url, no_proxy=""), suppress(BackupError):
+        S3Store("s3://bucket", server.url).get("key", 100)
+
+
 def dev(server: TlsServer) -> None:
     _why_not_ready(server.url, server.files.trusted)
 
@@ -99,7 +104,12 @@ def in_thread(connect: Callable[[TlsServer], None]) -> object:
 @pytest.mark.parametrize("kind", [*ACCEPTED, *REJECTED])
 @pytest.mark.parametrize(
     "connect",
-    [identity_provider, redis, python_client, *map(in_thread, (management_api, move, s3, dev, celery, dramatiq))],
+    [
+        identity_provider,
+        redis,
+        python_client,
+        *map(in_thread, (management_api, move, s3, s3_proxy, dev, celery, dramatiq)),
+    ],
 )
 async def test_client_accepts_a_lax_ca_but_no_invalid_certificate(
     connect: Callable[[TlsServer], Awaitable[None]], kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
