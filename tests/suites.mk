@@ -121,10 +121,11 @@ workers:  ## real workers through stops, crashes and outages, against the table 
 rollback:  ## an upgrade with a held state version, and back to the last release after load, compaction and a repair
 	$(BIN)/pytest -rP --show-capture stdout tests/upgrades/mixed/held_upgrade.py
 
-# Ansible is large, and only the suite `management` needs it.
+# AMQPStorm needs an older pamqp than the lock has. Ansible is large, and only the suite `management` needs it.
 amqp:  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
-	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites \
+	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python --group amqp-suites \
+	  -c <(sed -nE '/^pamqp/!s/^([a-z][^ ]+).*/\1/p' requirements/dev.txt) \
 	  $(if $(filter management,$(or $(ONLY),management)),,--excludes <(echo ansible))
 	$(BIN)/python -m tests.interop.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
 	  $(if $(RELEASE),--release $(RELEASE)) $(if $(SEED),--seed $(SEED)) $(if $(N),--sequences $(N)) $(ONLY)

@@ -57,7 +57,7 @@ def _connect(life: Life, secret: Json) -> pika.BlockingConnection:
     assert (parameters.host, parameters.port) == (f"{life.name}.{life.kube.namespace}.svc", port["port"])
     assert (parameters.ssl_options is not None) == life.tls
     if life.tls:
-        context = ssl.create_default_context(cadata=secret["SYB_CA"])
+        context = ssl.create_default_context(cadata=secret["SYB_CA"])  # noqa: TID251
         parameters.ssl_options = pika.SSLOptions(context, server_hostname=parameters.host)
     parameters.host, parameters.port = host_and_port(life.addresses("amqp")[0])
     parameters.blocked_connection_timeout = CALL_S

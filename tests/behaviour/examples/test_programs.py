@@ -258,7 +258,7 @@ const broker = new Broker(process.env.ADDRESS, 'sybline', process.env.SYB_PASSWO
 await broker.login();
 await consume(broker, 'jobs', new AbortController().signal, async (body) => {
   console.log(`started ${body}`);
-  if (`${body}` === 'long') await pause(20_000); // It outlasts the age of the connection, and the first ping after 15 s.
+  if (`${body}` === 'long') await pause(20_000); // It outlasts the connection's age, and the first ping after 15 s.
 });
 """
 

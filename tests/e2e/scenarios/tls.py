@@ -50,7 +50,7 @@ class Newcomers:
         old = [each for each in self._known if each[0] <= now_s - LAG_S]
         self._known = [*old[-1:], *self._known[len(old) :]]
         host, _, port = self._addresses[self.connected % len(self._addresses)].rpartition(":")
-        context = ssl.create_default_context(cadata=self._known[0][1])
+        context = ssl.create_default_context(cadata=self._known[0][1])  # noqa: TID251
         context.set_alpn_protocols(["h2"])
         with socket.create_connection((host, int(port)), CONNECT_S) as plain:
             try:

@@ -111,7 +111,6 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
     UpdateQueue replaces all limits, so the unchanged ones are sent too.
     """
     merged = options.with_defaults(QueueOptions.from_queue(queue))
-    response: queues_pb2.ConfigureQueueResponse | queues_pb2.UpdateQueueResponse
     if merged.has_zero_length_limit:
         response = await call("Queues.ConfigureQueue", build_zero_max_messages_request(queue.name, merged))
     else:
@@ -119,7 +118,8 @@ async def update_limits(call: _Call, queue: queues_pb2.Queue, options: QueueOpti
             name=queue.name, limits=merged.to_limits(), explicit=[*options.limits()]
         )
         response = await call("Queues.UpdateQueue", request)
-    return response.queue
+    changed: queues_pb2.Queue = response.queue
+    return changed
 
 
 def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_pb2.ConfigureQueueRequest:

@@ -462,12 +462,13 @@ async def test_connections_share_one_tls_context(tmp_path: Path, tls: Tls, monke
 
 @pytest.mark.usefixtures("redis_has_time")
 async def test_errors_contain_no_password() -> None:
-    def reject_hello(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writers.append(writer)  # as Redis 5 does:
-        writer.write(b"-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `ann`, `hunter2`, \r\n")
+    async def echo_arguments(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        while await reader.read(4096):  # as Redis 5 answers HELLO, and a proxy any command that it lacks:
+            writer.write(b"-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `ann`, `hunter2`, \r\n")
 
     writers: list[asyncio.StreamWriter] = []
-    server = await asyncio.start_server(reject_hello, "127.0.0.1", 0)
+    server = await asyncio.start_server(echo_arguments, "127.0.0.1", 0)
     with closing(server), socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))  # and does not listen
         for options, error in (

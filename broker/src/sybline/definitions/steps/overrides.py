@@ -133,9 +133,9 @@ class Overrides:
         if node[0] == EXCHANGES:
             alternate = "" if level else self._join_alternates(node, is_shared=True)
             return [{policy_keys.ALTERNATE: alternate} if alternate else _NO_EFFECT] * 2
-        old: Definition
-        new: Definition
-        old, new = (json.loads(policy.definition) if (policy := each[node][level]) else {} for each in model.policies)
+        policies = (each[node][level] for each in model.policies)
+        stored: list[Definition] = [json.loads(each.definition) if each else {} for each in policies]
+        old, new = stored
         options = _RETENTION_OPTIONS if model.values[node].type == "stream" else _LIMIT_OPTIONS
         higher = higher_limits(model.old[node], model.new[node])
         raised = {
