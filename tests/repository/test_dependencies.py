@@ -68,7 +68,6 @@ def test_a_server_checks_the_versions_that_its_extra_requires(extra: str) -> Non
 @pytest.mark.parametrize(
     ("module", "rejected", "accepted"),
     [
-        ("grpc", "1.85.4", "1.85.5"),
         ("grpc", "1.86.0", "1.86.1"),
         ("grpc", "1.86.0rc1", "1.100.0.dev0"),
         ("google.protobuf", "7.35.0", "7.35.1"),

@@ -19,17 +19,16 @@ class PackageFloor(NamedTuple):
     package: str
     module: str
     lowest: str
-    excluded: tuple[str, ...] = ()
 
     @property
     def requirement(self) -> str:
         """The requirement as pyproject.toml writes it."""
-        return ",!=".join([f"{self.package}>={self.lowest}", *self.excluded])
+        return f"{self.package}>={self.lowest}"
 
 
 SERVER_FLOORS: Final = (
-    # In the other versions, one request with a path that is not UTF-8 ends the listener.
-    PackageFloor("grpcio", "grpc", "1.85.5", excluded=("1.86.0",)),
+    # In some earlier versions, one request with a path that is not UTF-8 ends the listener.
+    PackageFloor("grpcio", "grpc", "1.86.1"),
     PackageFloor("protobuf", "google.protobuf", "7.35.1"),
 )
 
@@ -42,7 +41,7 @@ def check_server_packages(extra: str) -> None:
     """
     for floor in SERVER_FLOORS:
         found = import_module(floor.module).__version__
-        if _numbers(found) < _numbers(floor.lowest) or _numbers(found) in map(_numbers, floor.excluded):
+        if _numbers(found) < _numbers(floor.lowest):
             raise OutdatedPackageError(
                 f"a server needs {floor.requirement}, and {found} is installed: install sybline[{extra}], in an "
                 "environment of its own if an application needs that version"

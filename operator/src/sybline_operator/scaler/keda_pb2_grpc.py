@@ -5,7 +5,7 @@ import warnings
 
 from sybline_operator.scaler import keda_pb2 as sybline__operator_dot_scaler_dot_keda__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
