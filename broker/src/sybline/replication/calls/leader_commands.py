@@ -128,7 +128,9 @@ class LeaderCommands:
 
     def _set_clock(self, offset_ms: int, *, by_ms: int) -> None:
         self._offset_ms = offset_ms
-        self._propose(SetClock(offset_ms), self._forget_pending_proposals)
+        # A correction applies to every event with its stamp. After a restart, the last entry could have that too,
+        # and its dead letters would then seem to have failed after the downtime.
+        self._propose(SetClock(offset_ms), self._forget_pending_proposals, not_before_ms=self._state.machine.now_ms + 1)
         if self._offset_ms is not None:  # otherwise it was rejected, and the next call tries again
             self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
             log.info("clock_corrected", by_ms=by_ms)
@@ -141,5 +143,8 @@ class LeaderCommands:
         if obstacle is ProposalRejection.NOT_LEADING:  # This passes quickly, unlike a full disk.
             self.ticks.on_tick_done(self._clock.monotonic_s())
 
-    def _propose(self, command: AnyCommand, rejected: Callable[[ProposalRejection], None]) -> None:
-        self._node.propose(encode_request(LEADER_ORIGIN, self._nonce, 0, command, self._log_time.stamp_ms()), rejected)
+    def _propose(
+        self, command: AnyCommand, rejected: Callable[[ProposalRejection], None], not_before_ms: int = 0
+    ) -> None:
+        stamp_ms = max(self._log_time.stamp_ms(), not_before_ms)
+        self._node.propose(encode_request(LEADER_ORIGIN, self._nonce, 0, command, stamp_ms), rejected)

@@ -146,6 +146,18 @@ def test_new_leader_corrects_the_clock_before_the_first_command(
     assert leader.lag_ms == CLOCK_LAG_MS
 
 
+def test_correction_after_a_restart_does_not_move_the_time_of_the_last_entry(leader: Leader) -> None:
+    last_ms, calendar = leader.state.machine.now_ms, leader.state.machine.log_time_converter
+    happened_ms = calendar.wall_ms_at(last_ms)
+    leader.wait(HOUR_MS)
+    leader.log_time.resync(last_ms)
+    leader.term += 1
+    leader.intake.propose(encode_request(7, 1, 0, OF_A_CLIENT), Mock())
+    assert leader.commit() == [SetClock, AdoptSettings]
+    assert calendar.wall_ms_at(last_ms) == happened_ms
+    assert calendar.wall_ms_at(leader.state.machine.now_ms) >= happened_ms + HOUR_MS
+
+
 def test_clock_correction_lost_in_a_term_change_is_proposed_again(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
     leader.commands.correct_clock()
