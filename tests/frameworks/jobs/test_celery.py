@@ -107,9 +107,17 @@ class Application:
         return (self.directory / f"{name}.log").read_text()
 
     def run(self, program: str, python: str = sys.executable) -> str:
-        """Run a program with the application, as a web server would."""
+        """Run a program with the application, as a web server would. Python warns of its forks."""
         return subprocess.run(
-            [python, "-W", "error", "-c", f"from shop import *\n{program}"],
+            [
+                python,
+                "-W",
+                "error",
+                "-W",
+                "ignore:This process:DeprecationWarning",
+                "-c",
+                f"from shop import *\n{program}",
+            ],
             cwd=self.directory,
             env=self.environment,
             stdout=subprocess.PIPE,

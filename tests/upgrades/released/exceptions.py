@@ -15,6 +15,9 @@ TESTS: dict[str, str] = {
     "frameworks/jobs/test_beats.py::test_scheduler*release_0_8": OLDER,
     "frameworks/jobs/test_celery.py::test_celery_transport_interoperates_with_earlier_releases": OLDER,
     "frameworks/jobs/test_celery.py::test_an_application_works_with_a_member_of_release_0_2_0": OLDER,
+    "frameworks/jobs/test_celery.py::test_result_can_be_polled_after_a_blocking_get": (
+        "It forks with warnings as errors, where Python 3.15 raises its own warning. Today's test has the same steps."
+    ),
     "frameworks/jobs/test_celery_history.py::test_release_0_8": OLDER,
     "integration/amqp/test_amqp_drain.py::test_job_on_a_member_of_release_0_6": OLDER,
     "unit/broker/celery/test_worker_start.py::test_own_transport_rejects_an_old_celery": (
