@@ -18,6 +18,7 @@ from tests.support.preloaded import CLOCK_SHIFT_MS
 
 FILES: Final = ROOT / "tests" / "data" / "releases"
 MANIFEST, MEMBERS, BACKUPS = "manifest.yaml", "members.tar.xz", "backups.tar.xz"
+RESTORED: Final = "restored.tar.xz"
 KEY_FILE: Final = "key"  # of the encrypted store, beside it
 CLUSTER_ID: Final = "sybline"
 PEER_PORTS: Final = {1: 15_001, 2: 15_002, 3: 15_003}  # The stored configurations have these. `free_port` gives none.
@@ -52,12 +53,13 @@ class Manifest(msgspec.Struct):
     state_version: int
     written_ms: int
     members: dict[int, StoredMember]
+    restored: dict[str, StoredMember]  # The directories in RESTORED.
     backups: dict[str, list[str]]  # The ids in each store, oldest first.
     reads: list[Question]
     changes: list[Question]  # They hold only in this order, and after the reads.
 
     def unpack(self, archive: str, place: Path) -> Path:
-        """Unpack MEMBERS as `member-1` to `member-3`, or BACKUPS as the stores, and return the place."""
+        """Unpack MEMBERS as `member-1` to `member-3`, BACKUPS as the stores, or RESTORED, and return the place."""
         with tarfile.open(FILES / self.release / archive) as file:
             file.extractall(place)
         return place

@@ -18,6 +18,9 @@ for _name in ("accounts", "admin", "exchanges", "messaging", "mq", "queues", "vh
     importlib.import_module(f"sybline.v1.{_name}_pb2")
 
 BYTES_SHOWN: Final = 80
+TRANSIENT: Final = (
+    "transient"  # The virtual host of `transient.py`. Answers omit it, because its queues end by themselves.
+)
 # Fields, in any message or in one, that depend on the moment of the call or on who else is connected, or are prose.
 UNSTABLE: Final = frozenset(
     {
@@ -81,7 +84,9 @@ def _plain(message: Message) -> dict[str, Any]:
 def _plain_field(field: FieldDescriptor, value: Any) -> Any:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         return {key: _plain_value(field.message_type.fields_by_name["value"], value[key]) for key in sorted(value)}
-    return [_plain_value(field, each) for each in value] if field.is_repeated else _plain_value(field, value)
+    if field.is_repeated:
+        return [_plain_value(field, each) for each in value if getattr(each, "name", "") != TRANSIENT]
+    return _plain_value(field, value)
 
 
 def _plain_value(field: FieldDescriptor, value: Any) -> Any:

@@ -2,14 +2,16 @@
 
 import asyncio
 import json
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 import pika
 
+from tests.support.cluster import ADMIN
 from tests.support.streams import frame, publish_frame
-from tests.support.waiting import wait_until
+from tests.support.waiting import wait_for, wait_until
 from tests.upgrades.stored.scene import Scene
 
 DAY_MS: Final = 86_400_000  # Nothing is due or expires sooner, so that the answers hold while a test runs.
@@ -202,7 +204,13 @@ async def amqp_arguments_and_properties(s: Scene) -> None:
 async def virtual_hosts_policies_and_tags(s: Scene) -> None:
     name, user = s.name("tenant"), s.name("bob")
     vhost = {"syb-vhost": name}
-    await s.do("Vhosts.PutVhost", name=name, description="a tenant", tags=["eu"], limits={"max_queues": 9})
+    await s.do(
+        "Vhosts.PutVhost",
+        name=name,
+        description="a tenant",
+        tags=["eu"],
+        limits={"max_queues": 9, **s.since(5, max_share=50)},
+    )
     for is_operator, definition in ((False, '{"max-length": 77}'), (True, '{"max-length-bytes": 7777}')):
         policy = {"name": "limits", "pattern": "^in", "definition": definition, "operator": is_operator}
         await s.do("Vhosts.PutPolicy", vhost, policy=policy)
@@ -256,6 +264,7 @@ async def streams_and_readers(s: Scene) -> None:
 async def flow_control(s: Scene) -> None:
     queue = await s.declare("paused", paused=True, rate_limit=3, rate_period_ms=DAY_MS, max_unacked=9)
     await s.publish(queue, "held by the pause")
+    await s.do("Queues.ConfigureQueue", name=queue, options={"max_unacked": 8})
     s.deliver(queue)
     queue = await s.declare("limited", rate_limit=2, rate_period_ms=30 * DAY_MS, rate_burst=2)
     for body in ("took a token", "gets the last token", "gets no token"):
@@ -311,7 +320,8 @@ async def delayed_exchanges(s: Scene) -> None:
 @since(8)
 async def job_defaults_and_orphans(s: Scene) -> None:
     queue = await s.declare("jobs", max_attempts=1)
-    await s.do("Queues.ConfigureQueue", name=queue, job_defaults=True, **s.since(10, job_limits={"max_unacked": 8}))
+    later = s.since(9, default_job_history_ms=30 * DAY_MS) | s.since(10, job_limits={"max_unacked": 8})
+    await s.do("Queues.ConfigureQueue", name=queue, job_defaults=True, **later)
     await s.publish(queue, "its worker died", {"task": "shop.charge", "id": "job-1"})
     async with s.consuming(queue):
         pass
@@ -339,3 +349,203 @@ async def job_history(s: Scene) -> None:
 
         await wait_until(is_stored, what=f"the record of run {number}", poll_s=0.2)
     s.read("Queues.FindJobRuns", name=queue)
+
+
+@since(1)
+async def removed_members(s: Scene) -> None:
+    joiner = s.cluster.add_joiner()
+    joiner.program = s.cluster[1].program
+    del joiner.environment["SYBLINE_GRPC__DRAIN_S"]
+    joiner.start()
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", joiner.peer_port)) == 0
+
+    await wait_for(is_listening, what="the start of a fourth member")
+    before = (await s.do("Admin.ListMembers")).membership.configuration.version
+    added = await s.do("Admin.AddMember", address=joiner.peer_address, expected_version=before)
+    await s.do("Admin.RemoveMember", id=added.id, expected_version=added.configuration.version)
+    s.cluster.forget(joiner.id).kill()
+
+
+@since(1)
+async def withdrawn_keys_roles_and_sessions(s: Scene) -> None:
+    queue, user = await create_queue(s, "withdrawn"), s.name("carl")
+    await s.do("AddRoutingKey", queueName=queue, routeName=s.name("former-key"))
+    await s.do("DeleteRoutingKey", queueName=queue, routeName=s.name("former-key"))
+    s.refusal("SubmitMessage", routingKey=s.name("former-key"), data="by a deleted key")
+    await s.do("CreateUser", username=user, password=PASSWORD)
+    await s.do("AssignRole", username=user, role="ROOT")
+    await s.do("UnassignRole", username=user, role="ROOT")
+    kept, ended = await s.log_in(user, PASSWORD), await s.log_in(user, PASSWORD)
+    await s.do("LogOut", ended)
+    for session in (kept, ended):
+        s.refusal("GetMessages", session, queueName=queue, amount=1)
+    if s.version >= 2:
+        await s.do("Accounts.RenewSession", kept)
+        await s.do("Accounts.PutRole", name=s.name("former"), rights=[{"action": "Ack", "allow": [queue]}])
+        await s.do("Accounts.DeleteRole", name=s.name("former"))
+        await s.do("CreateUser", username=(other := s.name("dora")), password="the first password")
+        s.refusal("Accounts.WhoAmI", await s.log_in(other, "the first password"))
+        await s.do("Accounts.EndSessions", username=other)
+        await s.do("Admin.SetPassword", username=other, password=PASSWORD)
+        s.change("Login", username=other, password=PASSWORD)
+
+
+@since(2)
+async def purges_redrives_and_changed_limits(s: Scene) -> None:
+    queue = await create_queue(s, "repaired", dead_letters=True)
+    await s.client.publish(queue, b"purged")
+    await s.do("Queues.PurgeQueue", name=queue, all=True)
+    await s.client.publish(queue, b"redriven")
+    await s.settle(queue, "rejected")
+    await s.do("Queues.RedriveMessages", name=f"{queue}-dlq", count=1)
+    await s.do("Queues.UpdateQueue", name=queue, limits={"messages": 77, "bytes": 7_777})
+    await s.do("Queues.SetQueueAccess", name=queue, access={"consumers": [ADMIN]})
+    if s.version >= 3:
+        await s.do("Queues.ConfigureQueue", name=queue, options={"message_ttl_ms": 9 * DAY_MS})
+    s.deliver(queue)
+
+
+@since(3)
+async def changed_exchanges_and_released_owners(s: Scene) -> None:
+    queue, kept, gone = await s.declare("unbound"), s.name("x-changed"), s.name("x-deleted")
+    for exchange in (kept, gone):
+        await s.do("Exchanges.CreateExchange", name=exchange, kind="EXCHANGE_KIND_FANOUT")
+        await s.do("Exchanges.Bind", exchange=exchange, queue=queue)
+    await s.do("Exchanges.UpdateExchange", name=kept, alternate="amq.fanout")
+    await s.do("Exchanges.Unbind", exchange=kept, queue=queue)
+    await s.do("Exchanges.DeleteExchange", name=gone)
+    s.read("Exchanges.ListBindings", queue=queue)
+    owner, released = {"name": "a controller"}, await s.declare("released")
+    await s.do("Queues.SetQueueOwner", name=released, owner=owner)
+    await s.do("Queues.DeleteOwnedQueue", name=released, expected_owner=owner["name"])
+    await s.do("Accounts.ApplyUser", username=released, owner=owner, password=PASSWORD, password_version="1")
+    await s.do("Accounts.ReleaseUser", username=released, expected_owner=owner["name"])
+    s.refusal("Queues.GetQueue", name=released)
+    s.read("Accounts.ListUsers", prefix=released)
+
+
+@since(4)
+async def keys_of_messages_that_predate_their_dead_letter_exchange(s: Scene) -> None:
+    queue, dead, exchange = await s.declare("predating"), await s.declare("predating-dead"), s.name("x-later")
+    await s.do("Exchanges.CreateExchange", name=exchange, kind="EXCHANGE_KIND_TOPIC")
+    await s.do("Exchanges.Bind", exchange=exchange, routing_key=queue, queue=dead)
+    for body in ("routed by its key", "stays"):
+        await s.publish(queue, body)
+    await s.do("Queues.ConfigureQueue", name=queue, options={"dead_letter_exchange": exchange})
+    await s.settle(queue, "rejected")
+    await wait_for_messages(s, dead, 1)
+    s.deliver(queue)
+    s.deliver(dead)
+
+
+@since(4)
+async def deleted_virtual_hosts_and_policies(s: Scene) -> None:
+    await s.do("Vhosts.PutVhost", name=s.name("former"))
+    await s.do("Vhosts.DeleteVhost", name=s.name("former"))
+    policy = {"name": s.name("former"), "pattern": "^nothing$", "definition": '{"max-length": 1}'}
+    if s.version >= 6:
+        await s.do("Vhosts.ApplyChanges", changes=[{"put_policy": {"policy": policy}}])
+    else:
+        await s.do("Vhosts.PutPolicy", policy=policy)
+    await s.do("Vhosts.DeletePolicy", name=policy["name"])
+    s.read("Vhosts.ListPolicies")
+
+
+@since(5)
+async def sessions_of_identities(s: Scene) -> None:
+    queue, user = await s.declare("by-token"), s.name("bound")
+    await s.do("Accounts.CreateUser", username=user, password=PASSWORD, roles=["ROOT"])
+    await s.do("Accounts.SetIdentities", username=user, identities=[{"issuer": s.issuer.url, "subject": user}])
+    for subject in (user, s.name("with-scopes")):
+        session = await s.log_in(subject, s.issuer.token(DAY_MS / 1_000, sub=subject))
+        s.change("SubmitMessage", session, routingKey=queue, data=f"of {subject}")
+    s.deliver(queue)
+
+
+@since(5)
+async def changed_readers_replays_and_lowered_retention(s: Scene) -> None:
+    target = await s.declare("replayed")
+    for name in map(s.name, ("trimmed", "in-grace")):
+        definition = {"type": "stream", "options": {"retention_ms": 30 * DAY_MS}}
+        await s.do("Queues.DefineQueue", name=name, routing_keys=[name], definition=definition)
+        await s.publish(name, f"an event of {name}")
+        await s.do("Queues.ConfigureQueue", name=name, options={"retention_ms": 20 * DAY_MS})
+    name = s.name("trimmed")
+    for reader in ("reset", "deleted"):
+        await s.do("Messaging.FetchMessages", queue=name, stream={"reader": reader, "start": "first"})
+    await s.do("Queues.ResetReader", name=name, reader="reset", start="next")
+    await s.do("Queues.DeleteReader", name=name, reader="deleted")
+    await s.do("Queues.ReplayStream", name=name, target=target, start="first")
+    if s.version >= 6:
+        await s.do("Queues.TrimStream", name=name)
+    s.show(name)
+    s.read("Queues.ListReaders", name=name)
+    s.deliver(target)
+
+
+@since(8)
+async def changed_jobs(s: Scene) -> None:
+    queue = await s.declare("changed-jobs")
+    await s.do("Queues.ConfigureQueue", name=queue, dead_letters=True)
+    keys = ("cancelled", "freed", "run-early", "rescheduled")
+    for key in keys:
+        await s.publish(queue, key, unique_key=key, unique_until="ack", delay_ms=2 * DAY_MS)
+    *_, early, rescheduled = (each.id for each in (await s.do("Queues.PeekMessages", name=queue)).messages)
+    await s.do("Queues.CancelByKey", name=queue, unique_key="cancelled")
+    await s.do("Queues.FreeKey", name=queue, unique_key="freed")
+    await s.do("Queues.RunMatching", name=queue, ids=[early])
+    if s.version >= 9:
+        await s.do("Queues.RescheduleMessages", name=queue, ids=[rescheduled], delay_ms=5 * DAY_MS)
+    await s.publish(queue, "keeps its key for a time", unique_key="timed", unique_until="none", unique_for_ms=DAY_MS)
+    for key in (*keys, "timed"):
+        s.change("Messaging.PublishMessage", routing_key=queue, body="again", unique_key=key, unique_until="ack")
+    s.deliver(queue)
+
+
+@since(9)
+async def suspects(s: Scene) -> None:
+    queue = await s.declare("suspected", dead_letters=True, max_attempts=9)
+    for body in ("acked", "suspected", "suspected too"):
+        await s.publish(queue, body)
+    for _ in range(2):  # The first loss restricts nothing.
+        async with s.consuming(queue, 3):
+            pass
+    await s.settle(queue, "done")
+    s.show(queue)
+
+
+@since(9)
+async def schedule_claims(s: Scene) -> None:
+    queue, now_ms = await s.declare("claimed"), time.time_ns() // 1_000_000
+    claim = {"x-sybline-scheduler": "beat-1", "x-sybline-due": "0", "x-sybline-claim": str(now_ms - 1_000)}
+    claim |= {"x-sybline-next": str(now_ms + DAY_MS), "x-sybline-job": "shop.report"}
+    for name in ("open", "missed"):
+        await s.publish(queue, "", {"x-sybline-schedule": name, **claim})
+    await s.publish(queue, "", {"x-sybline-schedule": "missed", "x-sybline-outcome": "missed", **claim})
+    s.read("Queues.ListSchedules", name=queue)
+
+
+@since(11)
+async def producers_that_share_a_page(s: Scene) -> None:
+    queue = await s.declare("produced")
+    for number in range(4):
+        request = frame(1, b"of one of many producers", key=queue)
+        request.producer = f"{queue}-{number}".encode()
+        assert not (await publish_frame(s.client, request)).refusals
+    s.deliver(queue)
+
+
+@since(11)
+async def job_endings(s: Scene) -> None:
+    queue = await s.declare("ended", dead_letters=True, rate_limit=2, rate_period_ms=30 * DAY_MS, rate_burst=2)
+    await s.do("Queues.ConfigureQueue", name=queue, job_defaults=True)  # Only such a queue has orphans.
+    for number in range(4):
+        await s.publish(queue, "[]", {"task": "shop.charge", "id": f"job-{number}"})
+    await s.settle(queue, "done", marked="unstarted_ids")
+    await s.settle(queue, "rejected", marked="unstored_ids")
+    await s.do("Queues.ClaimOrphan", name=queue, released_id=(await s.do("Queues.ClaimOrphan", name=queue)).id)
+    s.deliver(queue)  # The first job has returned its token, so one more is delivered.
+    s.show(f"{queue}-dlq")

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -11,6 +11,7 @@ import grpc
 from sybline.v1 import streams_pb2
 from tests.support.client import Client
 from tests.support.cluster import Cluster
+from tests.support.issuer import Issuer
 from tests.support.stored_releases import Question
 from tests.support.streams import Stream, receive, stream
 from tests.support.waiting import HANG_S
@@ -25,6 +26,8 @@ class Scene:
     client: Client
     version: int
     prefix: str
+    issuer: Issuer  # The members trust it.
+    until_killed: AsyncExitStack = field(default_factory=AsyncExitStack)
     reads: list[Question] = field(default_factory=list)
     changes: list[Question] = field(default_factory=list)
 
@@ -80,16 +83,17 @@ class Scene:
             return dict(await client.login(user, password))
 
     @asynccontextmanager
-    async def consuming(self, queue: str) -> AsyncIterator[tuple[Stream, dict[str, list[int]]]]:
-        """Take a message, and yield the consumer and the message's range. At the end the consumer is lost."""
+    async def consuming(self, queue: str, messages: int = 1) -> AsyncIterator[tuple[Stream, dict[str, list[int]]]]:
+        """Take messages, and yield the consumer and their ranges. At the end the consumer is lost."""
         async with stream(self.client, "Consume") as consumer:
-            await consumer.write(streams_pb2.ConsumeRequest(queue=queue, credit=1))
-            ids, _ = await receive(consumer, 1)
-            yield consumer, {"ids": ids, "counts": [1]}
+            await consumer.write(streams_pb2.ConsumeRequest(queue=queue, credit=messages))
+            ids, _ = await receive(consumer, messages)
+            yield consumer, {"ids": ids, "counts": [1] * messages}
 
-    async def settle(self, queue: str, verdict: str, **more: Any) -> None:
-        """Take a message, and report it as `done`, `returned` or `rejected`."""
+    async def settle(self, queue: str, verdict: str, *, marked: str = "", **more: Any) -> None:
+        """Take a message, and report it as `done`, `returned` or `rejected`. Its id is also in the field `marked`."""
         async with self.consuming(queue) as (consumer, taken), asyncio.timeout(HANG_S):
+            more |= {marked: taken["ids"]} if marked else {}
             await consumer.write(streams_pb2.ConsumeRequest(**{verdict: taken}, **more))
             await consumer.call.done_writing()
             await consumer.read_all()

@@ -3,6 +3,7 @@
 The release's own Python runs this file. Only sizes and intervals change, and no format depends on them.
 """
 
+import contextlib
 import importlib
 import os
 import sys
@@ -33,6 +34,8 @@ def main() -> int:
         limits.CHECKPOINT_LOG_BYTES = limits.DEAD_BYTES_MAX = SEGMENT_BYTES
         if hasattr(limits, "JOB_HISTORY_MS_MAX"):
             merge_job_histories_early()
+    with contextlib.suppress(ModuleNotFoundError):  # Early releases have no such module, and pack no producers.
+        importlib.import_module("sybline.state_machine.dedup.producers").UNPACKED_MAX = 2
     return importlib.import_module("sybline.cli.main").main()
 
 

@@ -14,6 +14,7 @@ from tests.support.stored_releases import (
     BACKUPS,
     CLUSTER_ID,
     MEMBERS,
+    RESTORED,
     Manifest,
     Question,
     has_compressed_record,
@@ -23,6 +24,7 @@ from tests.support.stored_releases import (
 from tests.support.upgrades import membership
 from tests.support.waiting import wait_until
 from tests.upgrades.stored.calls import answer, like
+from tests.upgrades.stored.inventory import CHECKPOINTED, LOGGED
 
 pytestmark = pytest.mark.integration
 # A member that cannot read its files gets its peers' copies, and then answers correctly.
@@ -98,6 +100,15 @@ def test_checkpoint_and_log_lead_to_the_state_digest_of_their_release(release: s
     manifest = stored_releases.load(release)
     found = stored_state(THIS, manifest.unpack(MEMBERS, tmp_path) / "member-1", cluster_id=CLUSTER_ID)
     assert found == StoredState(manifest.members[1].last_index, manifest.state_version, manifest.members[1].digest)
+
+
+@pytest.mark.parametrize("name", [LOGGED, CHECKPOINTED])
+@pytest.mark.parametrize("release", since(3))
+def test_restored_member_has_the_state_digest_of_its_release(release: str, name: str, tmp_path: Path) -> None:
+    manifest = stored_releases.load(release)
+    found = stored_state(THIS, manifest.unpack(RESTORED, tmp_path) / name, cluster_id=CLUSTER_ID)
+    member = manifest.restored[name]
+    assert found == StoredState(member.last_index, manifest.state_version, member.digest)
 
 
 @pytest.mark.parametrize("release", since(1))

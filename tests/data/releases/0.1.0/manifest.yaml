@@ -2,33 +2,34 @@
 release: 0.1.0
 commit: f907183
 state_version: 1
-written_ms: 1799413280005
+written_ms: 1799415340319
 members:
   1:
-    checkpoint_index: 100
-    last_index: 133
-    digest: 2b7d6ad33f453b517c53091342143660e9ec39c52bc97e98426eac3885559acc
-    files: [cold-0000000001-0000000006-0000000001, log-0000000009]
+    checkpoint_index: 108
+    last_index: 157
+    digest: b0d3d8691914881b55e11e7313550a51b56264d41bd6a85a20a2f7c26f1bc115
+    files: [cold-0000000001-0000000006-0000000001, log-0000000008, log-0000000009]
   2:
-    checkpoint_index: 94
-    last_index: 133
-    digest: 2b7d6ad33f453b517c53091342143660e9ec39c52bc97e98426eac3885559acc
+    checkpoint_index: 108
+    last_index: 157
+    digest: b0d3d8691914881b55e11e7313550a51b56264d41bd6a85a20a2f7c26f1bc115
     files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
   3:
-    checkpoint_index: 97
-    last_index: 133
-    digest: 2b7d6ad33f453b517c53091342143660e9ec39c52bc97e98426eac3885559acc
-    files: [cold-0000000001-0000000005-0000000001, cold-0000000006-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 114
+    last_index: 157
+    digest: b0d3d8691914881b55e11e7313550a51b56264d41bd6a85a20a2f7c26f1bc115
+    files: [cold-0000000001-0000000006-0000000001, log-0000000007, log-0000000008, log-0000000009]
+restored: {}
 backups: {}
 reads: []
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0p\0\x02"}
-  metadata: {username: old-worker, syb-token: 871a59a3-8668-475f-b04d-ade75a6dd9b3}
+  metadata: {username: old-worker, syb-token: 522dba6d-1318-4e6e-84a5-c6fb8d34be24}
   answer: {status: true}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0p\0\x03"}
-  metadata: {username: old-worker, syb-token: 871a59a3-8668-475f-b04d-ade75a6dd9b3}
+  metadata: {username: old-worker, syb-token: 522dba6d-1318-4e6e-84a5-c6fb8d34be24}
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-second-key, data: by the stored key}
@@ -65,11 +66,11 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 2e895852-a6d8-4d85-a528-df5a4ab695ab}
+  metadata: {username: old-ann, syb-token: 91976630-5fd2-43fc-89d6-790ab5c5f048}
   answer: {status: true}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 2e895852-a6d8-4d85-a528-df5a4ab695ab}
+  metadata: {username: old-ann, syb-token: 91976630-5fd2-43fc-89d6-790ab5c5f048}
   answer: {error: PERMISSION_DENIED}
 - method: GetMessages
   request: {queueName: old-deleted, amount: 1}
@@ -82,6 +83,17 @@ changes:
   answer:
     messages:
     - {data: allowed by the role}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: bddc1ab2-9162-48c0-9888-ab819213c783}
+  answer: {error: PERMISSION_DENIED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 2958a899-769d-4b10-b007-0c4a37d620ea}
+  answer: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -93,12 +105,12 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x06\xC0\0\x02"}
-  metadata: {username: recent-worker, syb-token: 0e5c08ee-ae61-4227-b8b9-fde41e0e47f4}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\a\x90\0\x02"}
+  metadata: {username: recent-worker, syb-token: 8c978100-4e7f-40ef-b5aa-a00aef5a2955}
   answer: {status: true}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x06\xC0\0\x03"}
-  metadata: {username: recent-worker, syb-token: 0e5c08ee-ae61-4227-b8b9-fde41e0e47f4}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\a\x90\0\x03"}
+  metadata: {username: recent-worker, syb-token: 8c978100-4e7f-40ef-b5aa-a00aef5a2955}
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-second-key, data: by the stored key}
@@ -135,11 +147,11 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: a2b6110e-88b1-40e1-a1cb-0f848fa7d417}
+  metadata: {username: recent-ann, syb-token: 2c5568af-a966-4340-8c90-a91f11343967}
   answer: {status: true}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: a2b6110e-88b1-40e1-a1cb-0f848fa7d417}
+  metadata: {username: recent-ann, syb-token: 2c5568af-a966-4340-8c90-a91f11343967}
   answer: {error: PERMISSION_DENIED}
 - method: GetMessages
   request: {queueName: recent-deleted, amount: 1}
@@ -152,3 +164,14 @@ changes:
   answer:
     messages:
     - {data: allowed by the role}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: e3e0d5eb-5fe5-49e3-a8ba-24e0e330df66}
+  answer: {error: PERMISSION_DENIED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: e46318fc-b607-4efb-89f6-3d4ca4874304}
+  answer: {error: UNAUTHENTICATED}

@@ -2,26 +2,38 @@
 release: 0.10.0
 commit: 2a800be87
 state_version: 10
-written_ms: 1799413939584
+written_ms: 1799416316719
 members:
   1:
-    checkpoint_index: 232
-    last_index: 409
-    digest: 65cac4478aba881f6c9e5c9de1309b41b2f53f1c6d3389e079c739a46ffde022
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 411
+    last_index: 769
+    digest: 0cf156f097eb97a29b2fb8acf945aa6f12799bf09716c8764de5c02830f3968a
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000004, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
   2:
-    checkpoint_index: 232
-    last_index: 409
-    digest: 65cac4478aba881f6c9e5c9de1309b41b2f53f1c6d3389e079c739a46ffde022
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 408
+    last_index: 769
+    digest: 0cf156f097eb97a29b2fb8acf945aa6f12799bf09716c8764de5c02830f3968a
+    files: [cold-0000000001-0000000002-0000000004, cold-0000000003-0000000009-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
   3:
-    checkpoint_index: 232
-    last_index: 409
-    digest: 65cac4478aba881f6c9e5c9de1309b41b2f53f1c6d3389e079c739a46ffde022
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 412
+    last_index: 769
+    digest: 0cf156f097eb97a29b2fb8acf945aa6f12799bf09716c8764de5c02830f3968a
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
+restored:
+  logged:
+    checkpoint_index: 774
+    last_index: 778
+    digest: 5e6e64b0cbc4ef11e56c300e3ee7d7c469cf27d3f3e92b29a74c87494f88e50d
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000004, log-0000000012, log-0000000013, log-0000000014, log-0000000015, log-0000000016]
+  checkpointed:
+    checkpoint_index: 838
+    last_index: 842
+    digest: cb452ccf37b1738c4591b812118d5fb7346e1a5202566699513044b2748bf48c
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000012-0000000005, cold-0000000013-0000000014-0000000006, cold-0000000015-0000000017-0000000007,
+      log-0000000018, log-0000000019, log-0000000020, log-0000000021, log-0000000022]
 backups:
-  plain: [20270108T131145Z-412]
-  encrypted: [20270108T131147Z-417]
+  plain: [20270108T135137Z-774]
+  encrypted: [20270108T135138Z-778]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -63,34 +75,34 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485762
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 5a07b714e16d51ade3b61bd148a74e08
+      session: 9a6f0565f50add2f17ad486183d7471b
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 5a07b714e16d51ade3b61bd148a74e08
+      session: 9a6f0565f50add2f17ad486183d7471b
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 5a07b714e16d51ade3b61bd148a74e08
+      session: 9a6f0565f50add2f17ad486183d7471b
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -98,7 +110,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -106,7 +118,7 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
   restored:
     messages:
     - id: 10485761
@@ -117,7 +129,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485762
       state: MESSAGE_STATE_READY
       body: order 2
@@ -125,7 +137,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485763
       state: MESSAGE_STATE_READY
       body: order 3
@@ -133,7 +145,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485764
       state: MESSAGE_STATE_READY
       body: order 4
@@ -141,7 +153,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -149,7 +161,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -157,12 +169,12 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413772992
+      at_ms: 1799416231992
 - method: Accounts.ListSessions
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 5a07b714e16d51ade3b61bd148a74e08
+    - id: 9a6f0565f50add2f17ad486183d7471b
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -219,14 +231,14 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413777262
-        last_failed_ms: 1799413777262
+        first_failed_ms: 1799416233632
+        last_failed_ms: 1799416233632
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413777262}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799416233632}
       destination: {routing_key: old-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413777262
+      at_ms: 1799416233632
     - id: 23068672
       state: MESSAGE_STATE_READY
       body: rejected
@@ -234,14 +246,14 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413777346
+        last_failed_ms: 1799416233655
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413777346}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799416233655}
       destination: {routing_key: old-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413777346
+      at_ms: 1799416233655
 - method: Queues.GetQueue
   request: {name: old-once}
   answer:
@@ -268,7 +280,7 @@ reads:
       destination: {routing_key: old-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413776992
+      at_ms: 1799416232992
 - method: Queues.GetQueue
   request: {name: old-allowed}
   answer:
@@ -296,7 +308,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$9H/4+cQxslXBm0B7zaGZiw$SpgoI/GlL9nU56ssuq/Fc5AuBYdk07M+rGlmCicQAFA
+      password_hash: $scrypt$ln=15,r=8,p=3$QvbS2mU9Gf/r48B2N/P9gQ$yc4+VGg3yswF9WNJeTjuk9xuapxEKyGacihDBFDrdt8
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -304,7 +316,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$9H/4+cQxslXBm0B7zaGZiw$SpgoI/GlL9nU56ssuq/Fc5AuBYdk07M+rGlmCicQAFA
+      password_hash: $scrypt$ln=15,r=8,p=3$QvbS2mU9Gf/r48B2N/P9gQ$yc4+VGg3yswF9WNJeTjuk9xuapxEKyGacihDBFDrdt8
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -352,11 +364,11 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799500186461
+      ready_at_ms: 1799502635805
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -367,7 +379,7 @@ reads:
       destination: {routing_key: old-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
 - method: Admin.ListSettings
   answer:
     settings:
@@ -401,21 +413,21 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799501440070
-      expires_at_ms: 1800191386551
+      ready_at_ms: 1799503889311
+      expires_at_ms: 1800193835827
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586586639
+      expires_at_ms: 1799589035850
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -424,49 +436,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800191386664
+      expires_at_ms: 1800193835853
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672986701
+      ready_at_ms: 1799675435858
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191386765
+      expires_at_ms: 1800193835861
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191386788
+      expires_at_ms: 1800193835865
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413785992
+      at_ms: 1799416234992
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.old-x-delayed}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -501,7 +515,7 @@ reads:
       destination: {exchange: old-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413786992
+      at_ms: 1799416234992
 - method: Queues.GetQueue
   request: {name: old-routed-dead}
   answer:
@@ -528,13 +542,13 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413787007
+        last_failed_ms: 1799416235918
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413787007}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799416235918}
       destination: {exchange: old-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413787007
+      at_ms: 1799416235918
     - id: 70254592
       state: MESSAGE_STATE_READY
       body: sent to asia
@@ -542,7 +556,7 @@ reads:
       destination: {exchange: old-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413786992
+      at_ms: 1799416234992
 - method: Queues.GetQueue
   request: {name: old-parking}
   answer:
@@ -569,7 +583,7 @@ reads:
       destination: {routing_key: old-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799413786992
+      at_ms: 1799416234992
 - method: Queues.GetQueue
   request: {name: old-owned}
   answer:
@@ -643,25 +657,25 @@ reads:
       destination: {routing_key: old-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413787992
+      at_ms: 1799416235992
 - method: Vhosts.ListVhosts
   answer:
     vhosts:
     - name: /
       is_default: true
       limits: {}
-      queues: 48
-      bytes: 11650
+      queues: 78
+      bytes: 12001
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -710,14 +724,14 @@ reads:
   metadata: {syb-vhost: old-tenant}
   answer:
     messages:
-    - id: 93323264
+    - id: 92274688
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413787992
+      at_ms: 1799416235992
 - method: Exchanges.ListBindings
   request: {queue: old-matched}
   answer:
@@ -761,7 +775,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413790398
+        first_ms: 1799416237101
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -774,7 +788,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: old-events}
-      at_ms: 1799413790398
+      at_ms: 1799416237101
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -782,7 +796,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: old-events}
-      at_ms: 1799413790436
+      at_ms: 1799416237112
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -790,7 +804,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: old-events}
-      at_ms: 1799413790460
+      at_ms: 1799416237122
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -798,7 +812,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: old-events}
-      at_ms: 1799413790485
+      at_ms: 1799416237133
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -806,7 +820,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: old-events}
-      at_ms: 1799413790502
+      at_ms: 1799416237137
 - method: Queues.ListReaders
   request: {name: old-events}
   answer:
@@ -822,24 +836,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: old-paused, page_size: 1000}
   answer:
     messages:
-    - id: 119537664
+    - id: 116391936
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: old-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413789992
+      at_ms: 1799416236992
 - method: Queues.GetQueue
   request: {name: old-limited}
   answer:
@@ -860,22 +874,22 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 124780544
+    - id: 121634816
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413789992
-    - id: 125829120
+      at_ms: 1799416236992
+    - id: 122683392
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413789992
+      at_ms: 1799416236992
 - method: Queues.GetQueue
   request: {name: old-unique}
   answer:
@@ -895,7 +909,7 @@ reads:
   request: {name: old-unique, page_size: 1000}
   answer:
     messages:
-    - id: 131072000
+    - id: 127926272
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -904,7 +918,7 @@ reads:
       destination: {routing_key: old-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413790992
+      at_ms: 1799416236992
 - method: Queues.ListGroupExceptions
   request: {name: old-tenants}
   answer:
@@ -933,7 +947,7 @@ reads:
   request: {name: old-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 136314880
+    - id: 132120576
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -941,8 +955,8 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413790992
-    - id: 137363456
+      at_ms: 1799416236992
+    - id: 133169152
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -950,13 +964,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413790992
+      at_ms: 1799416236992
 - method: Queues.ListSchedules
   request: {name: old-periodic}
   answer:
     schedules:
-    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799413790509, next_run_at_ms: 1799500191509, runs: 1, status: on_time}
-    - {queue: old-periodic, name: paused, last_run_at_ms: 1799413790509, next_run_at_ms: 1799500191509, runs: 1, paused: true, status: paused}
+    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799416236293, next_run_at_ms: 1799502637293, runs: 1, status: on_time}
+    - {queue: old-periodic, name: paused, last_run_at_ms: 1799416236293, next_run_at_ms: 1799502637293, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: old-periodic}
@@ -977,26 +991,26 @@ reads:
   request: {name: old-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 140509184
+    - id: 135266304
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413790509', x-sybline-next: '1799500191509', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416236293', x-sybline-next: '1799502637293', x-sybline-schedule: nightly}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413790992
-    - id: 141557760
+      at_ms: 1799416236992
+    - id: 136314880
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413790509', x-sybline-next: '1799500191509', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416236293', x-sybline-next: '1799502637293', x-sybline-schedule: paused}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413790992
+      at_ms: 1799416236992
 - method: Queues.GetQueue
   request: {name: amq.delayed.old-x-delayed}
   answer:
@@ -1016,15 +1030,15 @@ reads:
   request: {name: amq.delayed.old-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 145752064
+    - id: 139460608
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: old-x-delayed, routing_key: later}
-      ready_at_ms: 1799500191683
+      ready_at_ms: 1799502637302
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413790992
+      at_ms: 1799416236992
 - method: Queues.GetQueue
   request: {name: old-jobs}
   answer:
@@ -1041,8 +1055,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_unacked: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults, max_unacked: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -1074,7 +1088,7 @@ reads:
   request: {name: old-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 150994944
+    - id: 144703488
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -1084,27 +1098,326 @@ reads:
         queue: old-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413792044
-        last_failed_ms: 1799413792044
+        first_failed_ms: 1799416237348
+        last_failed_ms: 1799416237348
         deaths:
-        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799413792044}
+        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799416237348}
       destination: {routing_key: old-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413792044
+      at_ms: 1799416237348
 - method: Queues.FindJobRuns
   request: {name: old-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413796136, started_at_ms: 1799413796196, ended_at_ms: 1799413796235}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799413794128, started_at_ms: 1799413794175,
-      ended_at_ms: 1799413794185}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413792133, started_at_ms: 1799413792194, ended_at_ms: 1799413792207}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416240160, started_at_ms: 1799416240170, ended_at_ms: 1799416240181}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416238047, started_at_ms: 1799416238055,
+      ended_at_ms: 1799416238057}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416237367, started_at_ms: 1799416237372, ended_at_ms: 1799416237387}
     enabled: true
-    since_ms: 1799413792091
+    since_ms: 1799416237357
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 197132288
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416245992
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 232783872
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416245992
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 231735296
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799416246949
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799416246949}
+      destination: {routing_key: old-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416246949
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416248284
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      at_ms: 1799416248284
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 257949696
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416247992
+- method: Queues.GetQueue
+  request: {name: old-changed-jobs}
+  answer:
+    queue:
+      name: old-changed-jobs
+      routing_keys: [old-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: old-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 274726912
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799589048521
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416247992
+    - id: 277872640
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799848248605
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416247992
+    - id: 276824064
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416247992
+    - id: 283115520
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416247992
+- method: Queues.GetQueue
+  request: {name: old-suspected}
+  answer:
+    queue:
+      name: old-suspected
+      routing_keys: [old-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: old-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+      flow: {backlog: 2, suspects: 2}
+- method: Queues.PeekMessages
+  request: {name: old-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 286261248
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416247992
+    - id: 287309824
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416247992
+- method: Queues.ListSchedules
+  request: {name: old-claimed}
+  answer:
+    schedules:
+    - {queue: old-claimed, name: missed, next_run_at_ms: 1799502648886, gaps: 1, status: missed, missed_at_ms: 1799416247886, job: shop.report}
+    - {queue: old-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -1124,54 +1437,54 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 181403648
+    - id: 363855872
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413797992
-    - id: 189792256
+      at_ms: 1799416249992
+    - id: 372244480
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413797992
-    - id: 198180864
+      at_ms: 1799416249992
+    - id: 380633088
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413798992
-    - id: 206569472
+      at_ms: 1799416249992
+    - id: 389021696
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413798992
-    - id: 216006656
+      at_ms: 1799416249992
+    - id: 397410304
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413799992
-    - id: 224395264
+      at_ms: 1799416249992
+    - id: 405798912
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413799992
+      at_ms: 1799416249992
 - method: Queues.GetQueue
   request: {name: recent-orders}
   answer:
@@ -1204,7 +1517,7 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 254803969
+    - id: 442499073
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1212,53 +1525,53 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413825832
-    - id: 254803970
+      at_ms: 1799416262427
+    - id: 442499074
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 79117fef4edfe60c1251ce5f2fac12b6
+      session: a6f53b7a691614f67e2abd5596f947be
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803971
+      at_ms: 1799416262427
+    - id: 442499075
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 79117fef4edfe60c1251ce5f2fac12b6
+      session: a6f53b7a691614f67e2abd5596f947be
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803972
+      at_ms: 1799416262427
+    - id: 442499076
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 79117fef4edfe60c1251ce5f2fac12b6
+      session: a6f53b7a691614f67e2abd5596f947be
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803973
+      at_ms: 1799416262427
+    - id: 442499077
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 255852544
+      at_ms: 1799416262427
+    - id: 444596224
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
+      at_ms: 1799416262427
   restored:
     messages:
-    - id: 254803969
+    - id: 442499073
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1266,52 +1579,52 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413825832
-    - id: 254803970
+      at_ms: 1799416262427
+    - id: 442499074
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803971
+      at_ms: 1799416262427
+    - id: 442499075
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803972
+      at_ms: 1799416262427
+    - id: 442499076
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 254803973
+      at_ms: 1799416262427
+    - id: 442499077
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
-    - id: 255852544
+      at_ms: 1799416262427
+    - id: 444596224
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413825832
+      at_ms: 1799416262427
 - method: Accounts.ListSessions
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 79117fef4edfe60c1251ce5f2fac12b6
+    - id: a6f53b7a691614f67e2abd5596f947be
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -1360,7 +1673,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 265289728
+    - id: 452984832
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -1368,29 +1681,29 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413830499
-        last_failed_ms: 1799413830499
+        first_failed_ms: 1799416263622
+        last_failed_ms: 1799416263622
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413830499}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799416263622}
       destination: {routing_key: recent-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413830499
-    - id: 268435456
+      at_ms: 1799416263622
+    - id: 457179136
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413830677
+        last_failed_ms: 1799416263645
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413830677}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799416263645}
       destination: {routing_key: recent-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413830677
+      at_ms: 1799416263645
 - method: Queues.GetQueue
   request: {name: recent-once}
   answer:
@@ -1410,14 +1723,14 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 273678336
+    - id: 462422016
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
       destination: {routing_key: recent-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413829832
+      at_ms: 1799416263427
 - method: Queues.GetQueue
   request: {name: recent-allowed}
   answer:
@@ -1445,7 +1758,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$LLCJ0ZzAaAX3cPwF8bhq2g$7GAQ/r7uMPB5tgxls3v6A6u1zyJgc7Jty3i94707Lck
+      password_hash: $scrypt$ln=15,r=8,p=3$B8Hu40J40tShvg3jPUFASA$k1mNb9m+8zIFuu6AXrhvwSrxu65BkC58wRrn8E1cFzQ
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1453,7 +1766,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$LLCJ0ZzAaAX3cPwF8bhq2g$7GAQ/r7uMPB5tgxls3v6A6u1zyJgc7Jty3i94707Lck
+      password_hash: $scrypt$ln=15,r=8,p=3$B8Hu40J40tShvg3jPUFASA$k1mNb9m+8zIFuu6AXrhvwSrxu65BkC58wRrn8E1cFzQ
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1492,7 +1805,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 294649856
+    - id: 481296384
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1501,12 +1814,12 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799500240894
+      ready_at_ms: 1799502665828
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413839832
-    - id: 294649857
+      at_ms: 1799416265427
+    - id: 481296385
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1516,7 +1829,7 @@ reads:
       destination: {routing_key: recent-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413839832
+      at_ms: 1799416265427
 - method: Queues.GetQueue
   request: {name: recent-features}
   answer:
@@ -1536,28 +1849,28 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 300941312
+    - id: 489684992
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799512785431
-      expires_at_ms: 1800191441044
+      ready_at_ms: 1799504872121
+      expires_at_ms: 1800193865860
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413840832
-    - id: 306184192
+      at_ms: 1799416265427
+    - id: 493879296
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586641207
+      expires_at_ms: 1799589065887
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
-    - id: 307232768
+      at_ms: 1799416265427
+    - id: 494927872
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1565,49 +1878,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800191441247
+      expires_at_ms: 1800193865892
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
-    - id: 308281344
+      at_ms: 1799416265427
+    - id: 495976448
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799673041276
+      ready_at_ms: 1799675465899
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413840832
-    - id: 309329920
+      at_ms: 1799416265427
+    - id: 497025024
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191441312
+      expires_at_ms: 1800193865905
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
-    - id: 310378496
+      at_ms: 1799416265427
+    - id: 498073600
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191441342
+      expires_at_ms: 1800193865909
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
+      at_ms: 1799416265427
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.recent-x-delayed}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1635,14 +1950,14 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 324009984
+    - id: 510656512
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
       destination: {exchange: recent-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
+      at_ms: 1799416265427
 - method: Queues.GetQueue
   request: {name: recent-routed-dead}
   answer:
@@ -1662,28 +1977,28 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 322961408
+    - id: 508559360
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413841650
+        last_failed_ms: 1799416265984
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413841650}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799416265984}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413841650
-    - id: 325058560
+      at_ms: 1799416265984
+    - id: 511705088
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
       destination: {exchange: recent-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413840832
+      at_ms: 1799416265427
 - method: Queues.GetQueue
   request: {name: recent-parking}
   answer:
@@ -1703,14 +2018,14 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 327155712
+    - id: 513802240
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
       destination: {routing_key: recent-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799413840832
+      at_ms: 1799416265427
 - method: Queues.GetQueue
   request: {name: recent-owned}
   answer:
@@ -1768,7 +2083,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 339738624
+    - id: 526385152
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1777,7 +2092,7 @@ reads:
       destination: {routing_key: recent-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413844832
+      at_ms: 1799416266427
 - method: Vhosts.ListPolicies
   metadata: {syb-vhost: recent-tenant}
   answer:
@@ -1824,14 +2139,14 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 348127232
+    - id: 533725184
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413844832
+      at_ms: 1799416266427
 - method: Exchanges.ListBindings
   request: {queue: recent-matched}
   answer:
@@ -1875,7 +2190,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413848656
+        first_ms: 1799416267114
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1888,7 +2203,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413848656
+      at_ms: 1799416267114
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -1896,7 +2211,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413848693
+      at_ms: 1799416267117
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -1904,7 +2219,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413848732
+      at_ms: 1799416267120
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -1912,7 +2227,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413848757
+      at_ms: 1799416267124
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -1920,7 +2235,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413848791
+      at_ms: 1799416267126
 - method: Queues.ListReaders
   request: {name: recent-events}
   answer:
@@ -1936,24 +2251,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 375390208
+    - id: 557842432
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: recent-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
+      at_ms: 1799416266427
 - method: Queues.GetQueue
   request: {name: recent-limited}
   answer:
@@ -1974,22 +2289,22 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 379584512
+    - id: 564133888
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
-    - id: 380633088
+      at_ms: 1799416266427
+    - id: 565182464
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
+      at_ms: 1799416266427
 - method: Queues.GetQueue
   request: {name: recent-unique}
   answer:
@@ -2009,7 +2324,7 @@ reads:
   request: {name: recent-unique, page_size: 1000}
   answer:
     messages:
-    - id: 386924544
+    - id: 570425344
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -2018,7 +2333,7 @@ reads:
       destination: {routing_key: recent-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
+      at_ms: 1799416266427
 - method: Queues.ListGroupExceptions
   request: {name: recent-tenants}
   answer:
@@ -2047,7 +2362,7 @@ reads:
   request: {name: recent-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 391118848
+    - id: 573571072
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -2055,8 +2370,8 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
-    - id: 392167424
+      at_ms: 1799416266427
+    - id: 575668224
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -2064,13 +2379,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
+      at_ms: 1799416266427
 - method: Queues.ListSchedules
   request: {name: recent-periodic}
   answer:
     schedules:
-    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799413848735, next_run_at_ms: 1799500249735, runs: 1, status: on_time}
-    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799413848735, next_run_at_ms: 1799500249735, runs: 1, paused: true, status: paused}
+    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799416266275, next_run_at_ms: 1799502667275, runs: 1, status: on_time}
+    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799416266275, next_run_at_ms: 1799502667275, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: recent-periodic}
@@ -2091,26 +2406,26 @@ reads:
   request: {name: recent-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 394264576
+    - id: 577765376
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413848735', x-sybline-next: '1799500249735', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416266275', x-sybline-next: '1799502667275', x-sybline-schedule: nightly}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413848832
-    - id: 396361728
+      at_ms: 1799416266427
+    - id: 578813952
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413848735', x-sybline-next: '1799500249735', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416266275', x-sybline-next: '1799502667275', x-sybline-schedule: paused}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413849832
+      at_ms: 1799416266427
 - method: Queues.GetQueue
   request: {name: amq.delayed.recent-x-delayed}
   answer:
@@ -2130,15 +2445,15 @@ reads:
   request: {name: amq.delayed.recent-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 400556032
+    - id: 583008256
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: recent-x-delayed, routing_key: later}
-      ready_at_ms: 1799500249969
+      ready_at_ms: 1799502667284
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413849832
+      at_ms: 1799416266427
 - method: Queues.GetQueue
   request: {name: recent-jobs}
   answer:
@@ -2155,8 +2470,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_unacked: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults, max_unacked: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -2188,7 +2503,7 @@ reads:
   request: {name: recent-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 404750336
+    - id: 586153984
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -2198,36 +2513,334 @@ reads:
         queue: recent-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413850306
-        last_failed_ms: 1799413850306
+        first_failed_ms: 1799416267336
+        last_failed_ms: 1799416267336
         deaths:
-        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799413850306}
+        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799416267336}
       destination: {routing_key: recent-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413850306
+      at_ms: 1799416267336
 - method: Queues.FindJobRuns
   request: {name: recent-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413854046, started_at_ms: 1799413854104, ended_at_ms: 1799413854123}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799413851914, started_at_ms: 1799413852008,
-      ended_at_ms: 1799413852017}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413850378, started_at_ms: 1799413850500, ended_at_ms: 1799413850570}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416270464, started_at_ms: 1799416270472, ended_at_ms: 1799416270484}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416268462, started_at_ms: 1799416268558,
+      ended_at_ms: 1799416268560}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416267378, started_at_ms: 1799416267394, ended_at_ms: 1799416267409}
     enabled: true
-    since_ms: 1799413850343
+    since_ms: 1799416267371
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 641728512
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416276427
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 678428672
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416277427
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 677380096
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799416278059
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799416278059}
+      destination: {routing_key: recent-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416278059
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416278609
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      at_ms: 1799416278609
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 704643072
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416278427
+- method: Queues.GetQueue
+  request: {name: recent-changed-jobs}
+  answer:
+    queue:
+      name: recent-changed-jobs
+      routing_keys: [recent-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: recent-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 721420288
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799589078725
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416278427
+    - id: 724566016
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799848278774
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416278427
+    - id: 723517440
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416278427
+    - id: 729808896
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416278427
+- method: Queues.GetQueue
+  request: {name: recent-suspected}
+  answer:
+    queue:
+      name: recent-suspected
+      routing_keys: [recent-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: recent-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+      flow: {backlog: 2, suspects: 2}
+- method: Queues.PeekMessages
+  request: {name: recent-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 734003200
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416278427
+    - id: 735051776
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416278427
+- method: Queues.ListSchedules
+  request: {name: recent-claimed}
+  answer:
+    schedules:
+    - {queue: recent-claimed, name: missed, next_run_at_ms: 1799502678920, gaps: 1, status: missed, missed_at_ms: 1799416277920, job: shop.report}
+    - {queue: recent-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: b5883376-1aab-43f5-9cac-f5b2372d7f21}
+  metadata: {username: old-worker, syb-token: cb26381e-f2cd-46d9-930b-fe6d13525c2f}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: b5883376-1aab-43f5-9cac-f5b2372d7f21}
+  metadata: {username: old-worker, syb-token: cb26381e-f2cd-46d9-930b-fe6d13525c2f}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2275,12 +2888,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 720bcf5f-2162-4b5a-a2ec-d7e1c1135c67}
+  metadata: {username: old-ann, syb-token: 6ae73eef-1330-469a-867e-075c3033ec9b}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 720bcf5f-2162-4b5a-a2ec-d7e1c1135c67}
+  metadata: {username: old-ann, syb-token: 6ae73eef-1330-469a-867e-075c3033ec9b}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2364,14 +2977,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413790460
+      published_ms: 1799416237122
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413790485
+      published_ms: 1799416237133
       deliveries: 1
       offset: 3
     missed: 0
@@ -2407,7 +3020,7 @@ changes:
     routing_key: old-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413790509', x-sybline-next: '1799500191509'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416236293', x-sybline-next: '1799502637293'}
   answer:
     duplicate_in: [old-periodic]
 - method: GetMessages
@@ -2418,7 +3031,90 @@ changes:
     - {data: paused}
 - method: Queues.ClaimOrphan
   request: {name: old-jobs}
-  answer: {id: 150994944, body: its worker died}
+  answer: {id: 144703488, body: its worker died}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: be564ed5-8fb3-4b92-a172-41efb77f133e}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 87347d6d-cbbf-4b53-965b-abaab71a7241}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 465ec089-13dc-4c32-8220-366b8f57c0fd}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 1b956fd2-12d5-48dc-92e2-15ce358af2ed}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: 5f6594cd-2d0f-4dca-a407-797258f7ddbd}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: GetMessages
+  request: {queueName: old-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -2430,13 +3126,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0F0\0\x02"}
-  metadata: {username: recent-worker, syb-token: 2ff86e3e-b023-4899-b02e-862b58961745}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1A`\0\x02"}
+  metadata: {username: recent-worker, syb-token: a664eb52-feea-44e9-b6b1-baeb32daa42e}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0F0\0\x03"}
-  metadata: {username: recent-worker, syb-token: 2ff86e3e-b023-4899-b02e-862b58961745}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1A`\0\x03"}
+  metadata: {username: recent-worker, syb-token: a664eb52-feea-44e9-b6b1-baeb32daa42e}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2484,12 +3180,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: b315a1d8-ae96-4a61-99d8-ce755c36031b}
+  metadata: {username: recent-ann, syb-token: 51f5dbb0-fa1d-483d-9a91-85c8c500aab7}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: b315a1d8-ae96-4a61-99d8-ce755c36031b}
+  metadata: {username: recent-ann, syb-token: 51f5dbb0-fa1d-483d-9a91-85c8c500aab7}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2573,14 +3269,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413848732
+      published_ms: 1799416267120
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413848757
+      published_ms: 1799416267124
       deliveries: 1
       offset: 3
     missed: 0
@@ -2616,7 +3312,7 @@ changes:
     routing_key: recent-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413848735', x-sybline-next: '1799500249735'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416266275', x-sybline-next: '1799502667275'}
   answer:
     duplicate_in: [recent-periodic]
 - method: GetMessages
@@ -2627,4 +3323,87 @@ changes:
     - {data: paused}
 - method: Queues.ClaimOrphan
   request: {name: recent-jobs}
-  answer: {id: 404750336, body: its worker died}
+  answer: {id: 586153984, body: its worker died}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: a3fe8941-59d6-42e5-8e29-8671bee72fa5}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: ec4d1101-848c-46df-be05-85f6b1612a19}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 265b00ff-9a96-47df-8515-252b0c6c2c17}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: e8ff2149-519e-484a-80f7-139aae47c934}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 57c15f86-51da-4412-a1d7-4407bc12cc96}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: GetMessages
+  request: {queueName: recent-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}

@@ -2,26 +2,42 @@
 release: 0.11.0
 commit: 89f4142b9
 state_version: 11
-written_ms: 1799414042942
+written_ms: 1799416425220
 members:
   1:
-    checkpoint_index: 230
-    last_index: 409
-    digest: e87c62d142d9df6c26a4e3e7118a9bae2614663fc94249e41bb792a95a49f0b8
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 437
+    last_index: 826
+    digest: 82edd23107429922f3c9ff50ccd816affab235f1e11c50f894405fd51d32c0d0
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000005, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015,
+      log-0000000016]
   2:
-    checkpoint_index: 233
-    last_index: 409
-    digest: e87c62d142d9df6c26a4e3e7118a9bae2614663fc94249e41bb792a95a49f0b8
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000010, log-0000000011]
+    checkpoint_index: 437
+    last_index: 826
+    digest: 82edd23107429922f3c9ff50ccd816affab235f1e11c50f894405fd51d32c0d0
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000004, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015,
+      log-0000000016]
   3:
-    checkpoint_index: 233
-    last_index: 409
-    digest: e87c62d142d9df6c26a4e3e7118a9bae2614663fc94249e41bb792a95a49f0b8
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000010, log-0000000011]
+    checkpoint_index: 440
+    last_index: 826
+    digest: 82edd23107429922f3c9ff50ccd816affab235f1e11c50f894405fd51d32c0d0
+    files: [cold-0000000001-0000000002-0000000005, cold-0000000003-0000000004-0000000002, cold-0000000005-0000000008-0000000003, cold-0000000009-0000000009-0000000004,
+      log-0000000012, log-0000000013, log-0000000014, log-0000000015, log-0000000016]
+restored:
+  logged:
+    checkpoint_index: 831
+    last_index: 835
+    digest: e700a7f1ff1de200e7d80f6afbb4afab11828c193b69faae7113e93d9df09026
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000005, log-0000000012, log-0000000013, log-0000000014, log-0000000015, log-0000000016,
+      log-0000000017]
+  checkpointed:
+    checkpoint_index: 896
+    last_index: 903
+    digest: 72c62e23f8467d78779068c2c900b85573cf43424968e86e0c6cf056b3a6366b
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000013-0000000006, cold-0000000014-0000000015-0000000007, cold-0000000016-0000000021-0000000009,
+      log-0000000022, log-0000000023]
 backups:
-  plain: [20270108T131352Z-412]
-  encrypted: [20270108T131353Z-416]
+  plain: [20270108T135317Z-831]
+  encrypted: [20270108T135319Z-835]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -63,34 +79,34 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485762
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 3dab2ce521faff7f8cd23216d189599b
+      session: ecb11756af093d72c1553f3e1799f843
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 3dab2ce521faff7f8cd23216d189599b
+      session: ecb11756af093d72c1553f3e1799f843
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 3dab2ce521faff7f8cd23216d189599b
+      session: ecb11756af093d72c1553f3e1799f843
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -98,7 +114,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -106,7 +122,7 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
   restored:
     messages:
     - id: 10485761
@@ -117,7 +133,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485762
       state: MESSAGE_STATE_READY
       body: order 2
@@ -125,7 +141,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485763
       state: MESSAGE_STATE_READY
       body: order 3
@@ -133,7 +149,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485764
       state: MESSAGE_STATE_READY
       body: order 4
@@ -141,7 +157,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -149,7 +165,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -157,12 +173,12 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413960993
+      at_ms: 1799416328992
 - method: Accounts.ListSessions
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 3dab2ce521faff7f8cd23216d189599b
+    - id: ecb11756af093d72c1553f3e1799f843
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -219,14 +235,14 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413963221
-        last_failed_ms: 1799413963221
+        first_failed_ms: 1799416329928
+        last_failed_ms: 1799416329928
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413963221}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799416329928}
       destination: {routing_key: old-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413963221
+      at_ms: 1799416329928
     - id: 23068672
       state: MESSAGE_STATE_READY
       body: rejected
@@ -234,14 +250,14 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413963281
+        last_failed_ms: 1799416329943
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413963281}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799416329943}
       destination: {routing_key: old-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413963281
+      at_ms: 1799416329943
 - method: Queues.GetQueue
   request: {name: old-once}
   answer:
@@ -268,7 +284,7 @@ reads:
       destination: {routing_key: old-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413962993
+      at_ms: 1799416328992
 - method: Queues.GetQueue
   request: {name: old-allowed}
   answer:
@@ -296,7 +312,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$/9jla484LIlly/Uw5cNXKg$X9xgken50XoroYJ7o1bNniclrft3QKROy2TXF3qUmQE
+      password_hash: $scrypt$ln=15,r=8,p=3$yEAM0atKiCr1TPvTo5D7gg$l/uKM++zrOC2lDWHmljbY1IG6slTGPYN+QKdoYE8/9w
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -304,7 +320,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$/9jla484LIlly/Uw5cNXKg$X9xgken50XoroYJ7o1bNniclrft3QKROy2TXF3qUmQE
+      password_hash: $scrypt$ln=15,r=8,p=3$yEAM0atKiCr1TPvTo5D7gg$l/uKM++zrOC2lDWHmljbY1IG6slTGPYN+QKdoYE8/9w
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -352,11 +368,11 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799500368090
+      ready_at_ms: 1799502732593
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -367,7 +383,7 @@ reads:
       destination: {routing_key: old-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
 - method: Admin.ListSettings
   answer:
     settings:
@@ -401,21 +417,21 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799501621618
-      expires_at_ms: 1800191568124
+      ready_at_ms: 1799503986114
+      expires_at_ms: 1800193932626
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586768168
+      expires_at_ms: 1799589132649
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -424,49 +440,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800191568178
+      expires_at_ms: 1800193932654
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799673168185
+      ready_at_ms: 1799675532660
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191568195
+      expires_at_ms: 1800193932664
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191568202
+      expires_at_ms: 1800193932668
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.old-x-delayed}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -501,7 +519,7 @@ reads:
       destination: {exchange: old-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
 - method: Queues.GetQueue
   request: {name: old-routed-dead}
   answer:
@@ -528,13 +546,13 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413968304
+        last_failed_ms: 1799416332732
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413968304}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799416332732}
       destination: {exchange: old-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413968304
+      at_ms: 1799416332732
     - id: 70254592
       state: MESSAGE_STATE_READY
       body: sent to asia
@@ -542,7 +560,7 @@ reads:
       destination: {exchange: old-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
 - method: Queues.GetQueue
   request: {name: old-parking}
   answer:
@@ -569,7 +587,7 @@ reads:
       destination: {routing_key: old-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799413967993
+      at_ms: 1799416331992
 - method: Queues.GetQueue
   request: {name: old-owned}
   answer:
@@ -643,25 +661,25 @@ reads:
       destination: {routing_key: old-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413968993
+      at_ms: 1799416332992
 - method: Vhosts.ListVhosts
   answer:
     vhosts:
     - name: /
       is_default: true
       limits: {}
-      queues: 48
-      bytes: 11650
+      queues: 84
+      bytes: 12205
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -710,14 +728,14 @@ reads:
   metadata: {syb-vhost: old-tenant}
   answer:
     messages:
-    - id: 92274688
+    - id: 93323264
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413968993
+      at_ms: 1799416332992
 - method: Exchanges.ListBindings
   request: {queue: old-matched}
   answer:
@@ -761,7 +779,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413970488
+        first_ms: 1799416333743
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -774,7 +792,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: old-events}
-      at_ms: 1799413970488
+      at_ms: 1799416333743
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -782,7 +800,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: old-events}
-      at_ms: 1799413970514
+      at_ms: 1799416333750
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -790,7 +808,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: old-events}
-      at_ms: 1799413970533
+      at_ms: 1799416333761
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -798,7 +816,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: old-events}
-      at_ms: 1799413970560
+      at_ms: 1799416333770
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -806,7 +824,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: old-events}
-      at_ms: 1799413970583
+      at_ms: 1799416333778
 - method: Queues.ListReaders
   request: {name: old-events}
   answer:
@@ -822,24 +840,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: old-paused, page_size: 1000}
   answer:
     messages:
-    - id: 119537664
+    - id: 117440512
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: old-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413969993
+      at_ms: 1799416332992
 - method: Queues.GetQueue
   request: {name: old-limited}
   answer:
@@ -860,14 +878,14 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 123731968
+    - id: 122683392
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413969993
+      at_ms: 1799416332992
     - id: 124780544
       state: MESSAGE_STATE_READY
       body: gets no token
@@ -875,7 +893,7 @@ reads:
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413969993
+      at_ms: 1799416332992
 - method: Queues.GetQueue
   request: {name: old-unique}
   answer:
@@ -904,7 +922,7 @@ reads:
       destination: {routing_key: old-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413969993
+      at_ms: 1799416332992
 - method: Queues.ListGroupExceptions
   request: {name: old-tenants}
   answer:
@@ -933,7 +951,7 @@ reads:
   request: {name: old-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 135266304
+    - id: 134217728
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -941,7 +959,7 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413970993
+      at_ms: 1799416332992
     - id: 136314880
       state: MESSAGE_STATE_READY
       body: of quiet
@@ -950,13 +968,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413970993
+      at_ms: 1799416332992
 - method: Queues.ListSchedules
   request: {name: old-periodic}
   answer:
     schedules:
-    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799413970188, next_run_at_ms: 1799500371188, runs: 1, status: on_time}
-    - {queue: old-periodic, name: paused, last_run_at_ms: 1799413970188, next_run_at_ms: 1799500371188, runs: 1, paused: true, status: paused}
+    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799416332949, next_run_at_ms: 1799502733949, runs: 1, status: on_time}
+    - {queue: old-periodic, name: paused, last_run_at_ms: 1799416332949, next_run_at_ms: 1799502733949, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: old-periodic}
@@ -982,21 +1000,21 @@ reads:
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413970188', x-sybline-next: '1799500371188', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416332949', x-sybline-next: '1799502733949', x-sybline-schedule: nightly}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413970993
+      at_ms: 1799416332992
     - id: 140509184
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413970188', x-sybline-next: '1799500371188', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416332949', x-sybline-next: '1799502733949', x-sybline-schedule: paused}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413970993
+      at_ms: 1799416332992
 - method: Queues.GetQueue
   request: {name: amq.delayed.old-x-delayed}
   answer:
@@ -1021,10 +1039,10 @@ reads:
       body: routed when it is due
       size: 21
       destination: {exchange: old-x-delayed, routing_key: later}
-      ready_at_ms: 1799500371310
+      ready_at_ms: 1799502733986
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413970993
+      at_ms: 1799416332992
 - method: Queues.GetQueue
   request: {name: old-jobs}
   answer:
@@ -1041,8 +1059,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_unacked: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults, max_unacked: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -1074,7 +1092,7 @@ reads:
   request: {name: old-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 148897792
+    - id: 147849216
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -1084,27 +1102,467 @@ reads:
         queue: old-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413971452
-        last_failed_ms: 1799413971452
+        first_failed_ms: 1799416334040
+        last_failed_ms: 1799416334040
         deaths:
-        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799413971452}
+        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799416334040}
       destination: {routing_key: old-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413971452
+      at_ms: 1799416334040
 - method: Queues.FindJobRuns
   request: {name: old-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413974042, started_at_ms: 1799413974062, ended_at_ms: 1799413974073}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799413972057, started_at_ms: 1799413972083,
-      ended_at_ms: 1799413972084}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413971499, started_at_ms: 1799413971526, ended_at_ms: 1799413971544}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416338070, started_at_ms: 1799416338083, ended_at_ms: 1799416338095}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416336159, started_at_ms: 1799416336173,
+      ended_at_ms: 1799416336174}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416334057, started_at_ms: 1799416334066, ended_at_ms: 1799416334068}
     enabled: true
-    since_ms: 1799413971483
+    since_ms: 1799416334047
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 200278016
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416342992
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 233832448
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416343992
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 232783872
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799416344536
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799416344536}
+      destination: {routing_key: old-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416344536
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416345357
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      at_ms: 1799416345357
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 257949696
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+- method: Queues.GetQueue
+  request: {name: old-changed-jobs}
+  answer:
+    queue:
+      name: old-changed-jobs
+      routing_keys: [old-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: old-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 275775488
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799589145453
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 277872640
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799848345493
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 276824064
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 283115520
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+- method: Queues.GetQueue
+  request: {name: old-suspected}
+  answer:
+    queue:
+      name: old-suspected
+      routing_keys: [old-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: old-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+      flow: {backlog: 2, suspects: 2}
+- method: Queues.PeekMessages
+  request: {name: old-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 286261248
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 287309824
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+- method: Queues.ListSchedules
+  request: {name: old-claimed}
+  answer:
+    schedules:
+    - {queue: old-claimed, name: missed, next_run_at_ms: 1799502745592, gaps: 1, status: missed, missed_at_ms: 1799416344592, job: shop.report}
+    - {queue: old-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
+- method: Queues.GetQueue
+  request: {name: old-produced}
+  answer:
+    queue:
+      name: old-produced
+      routing_keys: [old-produced]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 4, bytes: 96}
+      totals: {published: 4}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-produced, page_size: 1000}
+  answer:
+    messages:
+    - id: 305135616
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: old-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 306184192
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: old-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 308281344
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: old-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 309329920
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: old-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+- method: Queues.GetQueue
+  request: {name: old-ended}
+  answer:
+    queue:
+      name: old-ended
+      routing_keys: [old-ended]
+      limits: {messages: 100000}
+      dead_letter_queue: old-ended-dlq
+      access: {}
+      counts: {ready: 2, bytes: 4}
+      totals:
+        published: 4
+        delivered: 2
+        acked: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 5, rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2, group_max_unacked: 10000,
+        job_figures: always}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_attempts: job defaults}
+      definition:
+        durable: true
+        options: {rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2}
+        defaults: {max_messages: 100000}
+      flow: {held_by: rate_limit, backlog: 1}
+      job_defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-ended, page_size: 1000}
+  answer:
+    messages:
+    - id: 314572800
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-2, task: shop.charge}
+      destination: {routing_key: old-ended}
+      job: shop.charge
+      job_id: job-2
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+    - id: 316669952
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-3, task: shop.charge}
+      destination: {routing_key: old-ended}
+      job: shop.charge
+      job_id: job-3
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416344992
+- method: Queues.GetQueue
+  request: {name: old-ended-dlq}
+  answer:
+    queue:
+      name: old-ended-dlq
+      limits: {messages: 100000}
+      dead_letters_of: old-ended
+      access: {}
+      counts: {ready: 1, bytes: 2, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-ended-dlq, page_size: 1000}
+  answer:
+    messages:
+    - id: 313524224
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-1, task: shop.charge}
+      dead_letter:
+        queue: old-ended
+        reason: discarded
+        last_failed_ms: 1799416345743
+        deaths:
+        - {queue: old-ended, reason: discarded, count: 1, at_ms: 1799416345743}
+      destination: {routing_key: old-ended}
+      job: shop.charge
+      job_id: job-1
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416345743
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -1124,54 +1582,54 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 177209344
+    - id: 390070272
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413975993
-    - id: 186646528
+      at_ms: 1799416345992
+    - id: 399507456
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413975993
-    - id: 195035136
+      at_ms: 1799416345992
+    - id: 407896064
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413975993
-    - id: 203423744
+      at_ms: 1799416345992
+    - id: 416284672
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413975993
-    - id: 211812352
+      at_ms: 1799416345992
+    - id: 424673280
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413976993
-    - id: 220200960
+      at_ms: 1799416346992
+    - id: 433061888
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413976993
+      at_ms: 1799416346992
 - method: Queues.GetQueue
   request: {name: recent-orders}
   answer:
@@ -1204,7 +1662,7 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 254803969
+    - id: 473956353
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1212,53 +1670,53 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413999715
-    - id: 254803970
+      at_ms: 1799416359307
+    - id: 473956354
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: e4b98df31e84532b18483ead32798f6f
+      session: 2612e3936808342bbf145acc6ab10cd9
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803971
+      at_ms: 1799416359307
+    - id: 473956355
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: e4b98df31e84532b18483ead32798f6f
+      session: 2612e3936808342bbf145acc6ab10cd9
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803972
+      at_ms: 1799416359307
+    - id: 473956356
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: e4b98df31e84532b18483ead32798f6f
+      session: 2612e3936808342bbf145acc6ab10cd9
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803973
+      at_ms: 1799416359307
+    - id: 473956357
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 256901120
+      at_ms: 1799416359307
+    - id: 475004928
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
+      at_ms: 1799416359307
   restored:
     messages:
-    - id: 254803969
+    - id: 473956353
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1266,52 +1724,52 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413999715
-    - id: 254803970
+      at_ms: 1799416359307
+    - id: 473956354
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803971
+      at_ms: 1799416359307
+    - id: 473956355
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803972
+      at_ms: 1799416359307
+    - id: 473956356
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 254803973
+      at_ms: 1799416359307
+    - id: 473956357
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
-    - id: 256901120
+      at_ms: 1799416359307
+    - id: 475004928
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413999715
+      at_ms: 1799416359307
 - method: Accounts.ListSessions
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: e4b98df31e84532b18483ead32798f6f
+    - id: 2612e3936808342bbf145acc6ab10cd9
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -1360,7 +1818,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 265289728
+    - id: 483393536
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -1368,29 +1826,29 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799414001834
-        last_failed_ms: 1799414001834
+        first_failed_ms: 1799416360842
+        last_failed_ms: 1799416360842
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799414001834}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799416360842}
       destination: {routing_key: recent-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799414001834
-    - id: 269484032
+      at_ms: 1799416360842
+    - id: 487587840
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799414001890
+        last_failed_ms: 1799416360869
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799414001890}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799416360869}
       destination: {routing_key: recent-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799414001890
+      at_ms: 1799416360869
 - method: Queues.GetQueue
   request: {name: recent-once}
   answer:
@@ -1410,14 +1868,14 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 274726912
+    - id: 492830720
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
       destination: {routing_key: recent-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414001715
+      at_ms: 1799416360307
 - method: Queues.GetQueue
   request: {name: recent-allowed}
   answer:
@@ -1445,7 +1903,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$QsG4DnfOKJdSXyfe71nUPg$fR7hbSNiV+EeTZLUjIaE2NezdwH4isOAM9B4zr+daKA
+      password_hash: $scrypt$ln=15,r=8,p=3$0ZI7CHgKjuX4cQMQsXOFKw$dbU6tW5t5zu2s9hCuDHLBh1XEgVpzH6b2SK3GZ6VGZQ
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1453,7 +1911,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$QsG4DnfOKJdSXyfe71nUPg$fR7hbSNiV+EeTZLUjIaE2NezdwH4isOAM9B4zr+daKA
+      password_hash: $scrypt$ln=15,r=8,p=3$0ZI7CHgKjuX4cQMQsXOFKw$dbU6tW5t5zu2s9hCuDHLBh1XEgVpzH6b2SK3GZ6VGZQ
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1492,7 +1950,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 295698432
+    - id: 513802240
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1501,12 +1959,12 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799500405869
+      ready_at_ms: 1799502763504
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799414005715
-    - id: 295698433
+      at_ms: 1799416363307
+    - id: 513802241
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1516,7 +1974,7 @@ reads:
       destination: {routing_key: recent-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
+      at_ms: 1799416363307
 - method: Queues.GetQueue
   request: {name: recent-features}
   answer:
@@ -1536,28 +1994,28 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 304087040
+    - id: 520093696
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799509897989
-      expires_at_ms: 1800191605961
+      ready_at_ms: 1799515784225
+      expires_at_ms: 1800193963539
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799414005715
-    - id: 309329920
+      at_ms: 1799416363307
+    - id: 525336576
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586806026
+      expires_at_ms: 1799589163577
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
-    - id: 310378496
+      at_ms: 1799416363307
+    - id: 526385152
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1565,49 +2023,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800191606046
+      expires_at_ms: 1800193963584
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
-    - id: 311427072
+      at_ms: 1799416363307
+    - id: 527433728
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799673206061
+      ready_at_ms: 1799675563597
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799414005715
-    - id: 312475648
+      at_ms: 1799416363307
+    - id: 528482304
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191606088
+      expires_at_ms: 1800193963609
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
-    - id: 313524224
+      at_ms: 1799416363307
+    - id: 529530880
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191606105
+      expires_at_ms: 1800193963616
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
+      at_ms: 1799416363307
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.recent-x-delayed}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1635,14 +2095,14 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 327155712
+    - id: 542113792
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
       destination: {exchange: recent-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
+      at_ms: 1799416363307
 - method: Queues.GetQueue
   request: {name: recent-routed-dead}
   answer:
@@ -1662,28 +2122,28 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 326107136
+    - id: 541065216
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799414006312
+        last_failed_ms: 1799416363730
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799414006312}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799416363730}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414006312
-    - id: 328204288
+      at_ms: 1799416363730
+    - id: 543162368
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
       destination: {exchange: recent-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414005715
+      at_ms: 1799416363307
 - method: Queues.GetQueue
   request: {name: recent-parking}
   answer:
@@ -1703,14 +2163,14 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 330301440
+    - id: 545259520
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
       destination: {routing_key: recent-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799414005715
+      at_ms: 1799416363307
 - method: Queues.GetQueue
   request: {name: recent-owned}
   answer:
@@ -1768,7 +2228,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 343932928
+    - id: 557842432
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1777,7 +2237,7 @@ reads:
       destination: {routing_key: recent-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414007715
+      at_ms: 1799416363307
 - method: Vhosts.ListPolicies
   metadata: {syb-vhost: recent-tenant}
   answer:
@@ -1824,14 +2284,14 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 351272960
+    - id: 565182464
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414007715
+      at_ms: 1799416364307
 - method: Exchanges.ListBindings
   request: {queue: recent-matched}
   answer:
@@ -1875,7 +2335,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799414008841
+        first_ms: 1799416364809
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1888,7 +2348,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: recent-events}
-      at_ms: 1799414008841
+      at_ms: 1799416364809
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -1896,7 +2356,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: recent-events}
-      at_ms: 1799414008849
+      at_ms: 1799416364821
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -1904,7 +2364,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: recent-events}
-      at_ms: 1799414008862
+      at_ms: 1799416364831
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -1912,7 +2372,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: recent-events}
-      at_ms: 1799414008874
+      at_ms: 1799416364838
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -1920,7 +2380,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: recent-events}
-      at_ms: 1799414008879
+      at_ms: 1799416364845
 - method: Queues.ListReaders
   request: {name: recent-events}
   answer:
@@ -1936,24 +2396,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 375390208
+    - id: 590348288
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: recent-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.GetQueue
   request: {name: recent-limited}
   answer:
@@ -1974,22 +2434,22 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 379584512
+    - id: 595591168
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
-    - id: 380633088
+      at_ms: 1799416364307
+    - id: 597688320
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.GetQueue
   request: {name: recent-unique}
   answer:
@@ -2009,7 +2469,7 @@ reads:
   request: {name: recent-unique, page_size: 1000}
   answer:
     messages:
-    - id: 386924544
+    - id: 602931200
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -2018,7 +2478,7 @@ reads:
       destination: {routing_key: recent-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.ListGroupExceptions
   request: {name: recent-tenants}
   answer:
@@ -2047,7 +2507,7 @@ reads:
   request: {name: recent-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 391118848
+    - id: 608174080
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -2055,8 +2515,8 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
-    - id: 392167424
+      at_ms: 1799416364307
+    - id: 609222656
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -2064,13 +2524,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.ListSchedules
   request: {name: recent-periodic}
   answer:
     schedules:
-    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799414008112, next_run_at_ms: 1799500409112, runs: 1, status: on_time}
-    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799414008112, next_run_at_ms: 1799500409112, runs: 1, paused: true, status: paused}
+    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799416364057, next_run_at_ms: 1799502765057, runs: 1, status: on_time}
+    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799416364057, next_run_at_ms: 1799502765057, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: recent-periodic}
@@ -2091,26 +2551,26 @@ reads:
   request: {name: recent-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 394264576
+    - id: 612368384
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799414008112', x-sybline-next: '1799500409112', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416364057', x-sybline-next: '1799502765057', x-sybline-schedule: nightly}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
-    - id: 395313152
+      at_ms: 1799416364307
+    - id: 613416960
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799414008112', x-sybline-next: '1799500409112', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416364057', x-sybline-next: '1799502765057', x-sybline-schedule: paused}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.GetQueue
   request: {name: amq.delayed.recent-x-delayed}
   answer:
@@ -2130,15 +2590,15 @@ reads:
   request: {name: amq.delayed.recent-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 400556032
+    - id: 616562688
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: recent-x-delayed, routing_key: later}
-      ready_at_ms: 1799500409198
+      ready_at_ms: 1799502765076
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799414008715
+      at_ms: 1799416364307
 - method: Queues.GetQueue
   request: {name: recent-jobs}
   answer:
@@ -2155,8 +2615,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_unacked: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, max_unacked: 8, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults, max_unacked: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -2188,7 +2648,7 @@ reads:
   request: {name: recent-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 404750336
+    - id: 620756992
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -2198,36 +2658,475 @@ reads:
         queue: recent-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799414009304
-        last_failed_ms: 1799414009304
+        first_failed_ms: 1799416365144
+        last_failed_ms: 1799416365144
         deaths:
-        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799414009304}
+        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799416365144}
       destination: {routing_key: recent-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799414009304
+      at_ms: 1799416365144
 - method: Queues.FindJobRuns
   request: {name: recent-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799414012798, started_at_ms: 1799414012823, ended_at_ms: 1799414012839}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799414010871, started_at_ms: 1799414010896,
-      ended_at_ms: 1799414010898}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799414009352, started_at_ms: 1799414009386, ended_at_ms: 1799414009403}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416369407, started_at_ms: 1799416369416, ended_at_ms: 1799416369428}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416367489, started_at_ms: 1799416367500,
+      ended_at_ms: 1799416367501}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416365168, started_at_ms: 1799416365182, ended_at_ms: 1799416365204}
     enabled: true
-    since_ms: 1799414009341
+    since_ms: 1799416365159
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 674234368
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416375307
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 708837376
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416375307
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 707788800
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799416376125
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799416376125}
+      destination: {routing_key: recent-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416376125
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416376813
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      at_ms: 1799416376813
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 731906048
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+- method: Queues.GetQueue
+  request: {name: recent-changed-jobs}
+  answer:
+    queue:
+      name: recent-changed-jobs
+      routing_keys: [recent-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: recent-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 749731840
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799589176938
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 752877568
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799848376991
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 751828992
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 758120448
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+- method: Queues.GetQueue
+  request: {name: recent-suspected}
+  answer:
+    queue:
+      name: recent-suspected
+      routing_keys: [recent-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: recent-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+      flow: {backlog: 2, suspects: 2}
+- method: Queues.PeekMessages
+  request: {name: recent-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 762314752
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 763363328
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+- method: Queues.ListSchedules
+  request: {name: recent-claimed}
+  answer:
+    schedules:
+    - {queue: recent-claimed, name: missed, next_run_at_ms: 1799502777125, gaps: 1, status: missed, missed_at_ms: 1799416376125, job: shop.report}
+    - {queue: recent-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
+- method: Queues.GetQueue
+  request: {name: recent-produced}
+  answer:
+    queue:
+      name: recent-produced
+      routing_keys: [recent-produced]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 4, bytes: 96}
+      totals: {published: 4}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-produced, page_size: 1000}
+  answer:
+    messages:
+    - id: 780140544
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: recent-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 782237696
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: recent-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 783286272
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: recent-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 784334848
+      state: MESSAGE_STATE_READY
+      body: of one of many producers
+      size: 24
+      destination: {routing_key: recent-produced}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+- method: Queues.GetQueue
+  request: {name: recent-ended}
+  answer:
+    queue:
+      name: recent-ended
+      routing_keys: [recent-ended]
+      limits: {messages: 100000}
+      dead_letter_queue: recent-ended-dlq
+      access: {}
+      counts: {ready: 2, bytes: 4}
+      totals:
+        published: 4
+        delivered: 2
+        acked: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 5, rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2, group_max_unacked: 10000,
+        job_figures: always}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, max_attempts: job defaults}
+      definition:
+        durable: true
+        options: {rate_limit: 2, rate_period_ms: 2592000000, rate_burst: 2}
+        defaults: {max_messages: 100000}
+      flow: {held_by: rate_limit, backlog: 1}
+      job_defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-ended, page_size: 1000}
+  answer:
+    messages:
+    - id: 790626304
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-2, task: shop.charge}
+      destination: {routing_key: recent-ended}
+      job: shop.charge
+      job_id: job-2
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+    - id: 791674880
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-3, task: shop.charge}
+      destination: {routing_key: recent-ended}
+      job: shop.charge
+      job_id: job-3
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416376307
+- method: Queues.GetQueue
+  request: {name: recent-ended-dlq}
+  answer:
+    queue:
+      name: recent-ended-dlq
+      limits: {messages: 100000}
+      dead_letters_of: recent-ended
+      access: {}
+      counts: {ready: 1, bytes: 2, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-ended-dlq, page_size: 1000}
+  answer:
+    messages:
+    - id: 789577728
+      state: MESSAGE_STATE_READY
+      body: '[]'
+      size: 2
+      headers:
+        texts: {id: job-1, task: shop.charge}
+      dead_letter:
+        queue: recent-ended
+        reason: discarded
+        last_failed_ms: 1799416377279
+        deaths:
+        - {queue: recent-ended, reason: discarded, count: 1, at_ms: 1799416377279}
+      destination: {routing_key: recent-ended}
+      job: shop.charge
+      job_id: job-1
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416377279
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 10bf83a7-f09b-4781-83c7-4fef2325d865}
+  metadata: {username: old-worker, syb-token: f9831d20-bb45-4fae-bf61-be802b3c8a15}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 10bf83a7-f09b-4781-83c7-4fef2325d865}
+  metadata: {username: old-worker, syb-token: f9831d20-bb45-4fae-bf61-be802b3c8a15}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2275,12 +3174,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 057f3f22-fd4b-4bf1-b5db-2992475bd75e}
+  metadata: {username: old-ann, syb-token: d7ed61c3-6a81-4b55-b05c-92f79116eae3}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 057f3f22-fd4b-4bf1-b5db-2992475bd75e}
+  metadata: {username: old-ann, syb-token: d7ed61c3-6a81-4b55-b05c-92f79116eae3}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2364,14 +3263,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413970533
+      published_ms: 1799416333761
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413970560
+      published_ms: 1799416333770
       deliveries: 1
       offset: 3
     missed: 0
@@ -2407,7 +3306,7 @@ changes:
     routing_key: old-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413970188', x-sybline-next: '1799500371188'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416332949', x-sybline-next: '1799502733949'}
   answer:
     duplicate_in: [old-periodic]
 - method: GetMessages
@@ -2418,7 +3317,103 @@ changes:
     - {data: paused}
 - method: Queues.ClaimOrphan
   request: {name: old-jobs}
-  answer: {id: 148897792, body: its worker died, unstored: ''}
+  answer: {id: 147849216, body: its worker died, unstored: ''}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: aedf802c-a48e-4d87-9f4c-e5bc47221bf3}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 3bd2ea87-251b-4ae9-87d4-bb837647a213}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 66e12ffd-2a43-4f54-9efc-4c7476d2a227}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 37c5584b-56ec-4e29-a2de-8e80f30bec4b}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: cd430fc5-e5a7-4dd3-9794-2161e28b97b4}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: GetMessages
+  request: {queueName: old-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
+- method: GetMessages
+  request: {queueName: old-produced, amount: 1000}
+  answer:
+    messages:
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+- method: GetMessages
+  request: {queueName: old-ended, amount: 1000}
+  answer:
+    messages:
+    - {data: '[]'}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -2430,13 +3425,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0F0\0\x02"}
-  metadata: {username: recent-worker, syb-token: 461afdad-0a13-4c7b-847f-481bb29e5c5c}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1C@\0\x02"}
+  metadata: {username: recent-worker, syb-token: 39749f1c-a6f7-4f51-97c4-9b47227c5dec}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0F0\0\x03"}
-  metadata: {username: recent-worker, syb-token: 461afdad-0a13-4c7b-847f-481bb29e5c5c}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1C@\0\x03"}
+  metadata: {username: recent-worker, syb-token: 39749f1c-a6f7-4f51-97c4-9b47227c5dec}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2484,12 +3479,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: cc9abb35-ae2b-4e26-8e90-467e76a7ca8c}
+  metadata: {username: recent-ann, syb-token: 38e09ac3-8398-4b00-9f06-2095ca32b239}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: cc9abb35-ae2b-4e26-8e90-467e76a7ca8c}
+  metadata: {username: recent-ann, syb-token: 38e09ac3-8398-4b00-9f06-2095ca32b239}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2573,14 +3568,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799414008862
+      published_ms: 1799416364831
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799414008874
+      published_ms: 1799416364838
       deliveries: 1
       offset: 3
     missed: 0
@@ -2616,7 +3611,7 @@ changes:
     routing_key: recent-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799414008112', x-sybline-next: '1799500409112'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416364057', x-sybline-next: '1799502765057'}
   answer:
     duplicate_in: [recent-periodic]
 - method: GetMessages
@@ -2627,4 +3622,100 @@ changes:
     - {data: paused}
 - method: Queues.ClaimOrphan
   request: {name: recent-jobs}
-  answer: {id: 404750336, body: its worker died, unstored: ''}
+  answer: {id: 620756992, body: its worker died, unstored: ''}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 488e3fc0-d857-42e1-8d8f-930a4c3c5cad}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 6b7b6a7a-5195-4e1d-8b80-730384484d40}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: adfcb4ff-1916-4583-8380-bd14e15f9eae}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: 25e696aa-78cd-4524-8671-f0cbd4028b93}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 9e745640-8c3a-4e83-907d-7aac5cb3c514}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: GetMessages
+  request: {queueName: recent-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
+- method: GetMessages
+  request: {queueName: recent-produced, amount: 1000}
+  answer:
+    messages:
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+    - {data: of one of many producers}
+- method: GetMessages
+  request: {queueName: recent-ended, amount: 1000}
+  answer:
+    messages:
+    - {data: '[]'}

@@ -2,23 +2,24 @@
 release: 0.2.0
 commit: c3159fd4
 state_version: 2
-written_ms: 1799413656256
+written_ms: 1799415500013
 members:
   1:
-    checkpoint_index: 116
-    last_index: 163
-    digest: 42eeca2c74a13750bec44c957d5cd1cf1277d333a4823712349d0f725f36ab93
-    files: [cold-0000000001-0000000006-0000000002, log-0000000009]
+    checkpoint_index: 148
+    last_index: 232
+    digest: f783d8a9e098a9ae582e2e1a76e8b0d4147d239402d355367cfe4579e8fe11e4
+    files: [cold-0000000001-0000000008-0000000003, log-0000000009, log-0000000010]
   2:
-    checkpoint_index: 116
-    last_index: 163
-    digest: 42eeca2c74a13750bec44c957d5cd1cf1277d333a4823712349d0f725f36ab93
-    files: [cold-0000000001-0000000006-0000000002, log-0000000009]
+    checkpoint_index: 148
+    last_index: 232
+    digest: f783d8a9e098a9ae582e2e1a76e8b0d4147d239402d355367cfe4579e8fe11e4
+    files: [cold-0000000001-0000000006-0000000003, log-0000000009, log-0000000010]
   3:
-    checkpoint_index: 109
-    last_index: 163
-    digest: 42eeca2c74a13750bec44c957d5cd1cf1277d333a4823712349d0f725f36ab93
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 144
+    last_index: 232
+    digest: f783d8a9e098a9ae582e2e1a76e8b0d4147d239402d355367cfe4579e8fe11e4
+    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009, log-0000000010]
+restored: {}
 backups: {}
 reads:
 - method: Queues.GetQueue
@@ -36,9 +37,9 @@ reads:
   answer:
     messages:
     - {id: 9437185, state: MESSAGE_STATE_READY, body: order 1, size: 7, failures: 1}
-    - {id: 9437186, state: MESSAGE_STATE_LEASED, body: order 2, size: 7, session: 5bd01624874a7fbb287b93dd565b155f}
-    - {id: 9437187, state: MESSAGE_STATE_LEASED, body: order 3, size: 7, session: 5bd01624874a7fbb287b93dd565b155f}
-    - {id: 9437188, state: MESSAGE_STATE_LEASED, body: order 4, size: 7, session: 5bd01624874a7fbb287b93dd565b155f}
+    - {id: 9437186, state: MESSAGE_STATE_LEASED, body: order 2, size: 7, session: 934eafbd792a151f64b700ce8e4eda88}
+    - {id: 9437187, state: MESSAGE_STATE_LEASED, body: order 3, size: 7, session: 934eafbd792a151f64b700ce8e4eda88}
+    - {id: 9437188, state: MESSAGE_STATE_LEASED, body: order 4, size: 7, session: 934eafbd792a151f64b700ce8e4eda88}
     - {id: 9437189, state: MESSAGE_STATE_READY, body: order 5, size: 7}
     - {id: 10485760, state: MESSAGE_STATE_READY, body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e",
       size: 256}
@@ -46,7 +47,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 5bd01624874a7fbb287b93dd565b155f
+    - id: 934eafbd792a151f64b700ce8e4eda88
       username: old-worker
       held:
       - {queue: old-orders, messages: 3}
@@ -88,12 +89,12 @@ reads:
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
-      dead_letter: {queue: old-failing, reason: delivery_limit, failures: 1, first_failed_ms: 1799413613624, last_failed_ms: 1799413613624}
+      dead_letter: {queue: old-failing, reason: delivery_limit, failures: 1, first_failed_ms: 1799415473427, last_failed_ms: 1799415473427}
     - id: 22020096
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
-      dead_letter: {queue: old-failing, reason: discarded, last_failed_ms: 1799413613749}
+      dead_letter: {queue: old-failing, reason: discarded, last_failed_ms: 1799415473458}
 - method: Queues.GetQueue
   request: {name: old-once}
   answer:
@@ -131,7 +132,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$+jNzehkTb90eLnlPYtmpUw$G0yuqM15xNnrtXYVdbvlJ57me2cupW55e5T5Z5kO9mo
+      password_hash: $scrypt$ln=15,r=8,p=3$2v5GmVev6Fzue/E4GaAAeQ$cCuTbcsTBC+oQEC5D5LCaRc6EXYnFuy3W38C1omXP2o
     total: 1
     pepper_ids: ['']
 - method: Accounts.ListRoles
@@ -188,6 +189,28 @@ reads:
     - {name: queues.messages, value: '100000', source: SETTING_SOURCE_LEADER}
     - {name: sessions.token_duration_s, value: '86400', source: SETTING_SOURCE_LEADER}
 - method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - {id: 73400320, state: MESSAGE_STATE_READY, body: redriven, size: 8}
+- method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
     queue:
@@ -201,12 +224,12 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - {id: 53477376, state: MESSAGE_STATE_READY, body: 'bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3', size: 1600}
-    - {id: 61865984, state: MESSAGE_STATE_READY, body: 'bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2', size: 1600}
-    - {id: 70254592, state: MESSAGE_STATE_READY, body: 'bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2', size: 1800}
-    - {id: 78643200, state: MESSAGE_STATE_READY, body: 'bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa', size: 1800}
-    - {id: 87031808, state: MESSAGE_STATE_READY, body: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3', size: 1800}
-    - {id: 95420416, state: MESSAGE_STATE_READY, body: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909', size: 1800}
+    - {id: 91226112, state: MESSAGE_STATE_READY, body: 'bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3', size: 1600}
+    - {id: 99614720, state: MESSAGE_STATE_READY, body: 'bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2', size: 1600}
+    - {id: 108003328, state: MESSAGE_STATE_READY, body: 'bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2', size: 1800}
+    - {id: 116391936, state: MESSAGE_STATE_READY, body: 'bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa', size: 1800}
+    - {id: 124780544, state: MESSAGE_STATE_READY, body: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3', size: 1800}
+    - {id: 133169152, state: MESSAGE_STATE_READY, body: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909', size: 1800}
 - method: Queues.GetQueue
   request: {name: recent-orders}
   answer:
@@ -221,18 +244,18 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - {id: 130023425, state: MESSAGE_STATE_READY, body: order 1, size: 7, failures: 1}
-    - {id: 130023426, state: MESSAGE_STATE_LEASED, body: order 2, size: 7, session: 4eee6d3a1efaae46b582c4eed57f3f75}
-    - {id: 130023427, state: MESSAGE_STATE_LEASED, body: order 3, size: 7, session: 4eee6d3a1efaae46b582c4eed57f3f75}
-    - {id: 130023428, state: MESSAGE_STATE_LEASED, body: order 4, size: 7, session: 4eee6d3a1efaae46b582c4eed57f3f75}
-    - {id: 130023429, state: MESSAGE_STATE_READY, body: order 5, size: 7}
-    - {id: 131072000, state: MESSAGE_STATE_READY, body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e",
+    - {id: 162529281, state: MESSAGE_STATE_READY, body: order 1, size: 7, failures: 1}
+    - {id: 162529282, state: MESSAGE_STATE_LEASED, body: order 2, size: 7, session: 215351eddeee0bf8ebc1613f1fce4aa2}
+    - {id: 162529283, state: MESSAGE_STATE_LEASED, body: order 3, size: 7, session: 215351eddeee0bf8ebc1613f1fce4aa2}
+    - {id: 162529284, state: MESSAGE_STATE_LEASED, body: order 4, size: 7, session: 215351eddeee0bf8ebc1613f1fce4aa2}
+    - {id: 162529285, state: MESSAGE_STATE_READY, body: order 5, size: 7}
+    - {id: 163577856, state: MESSAGE_STATE_READY, body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e",
       size: 256}
 - method: Accounts.ListSessions
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 4eee6d3a1efaae46b582c4eed57f3f75
+    - id: 215351eddeee0bf8ebc1613f1fce4aa2
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3}
@@ -270,16 +293,16 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 139460608
+    - id: 171966464
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
-      dead_letter: {queue: recent-failing, reason: delivery_limit, failures: 1, first_failed_ms: 1799413636802, last_failed_ms: 1799413636802}
-    - id: 142606336
+      dead_letter: {queue: recent-failing, reason: delivery_limit, failures: 1, first_failed_ms: 1799415485522, last_failed_ms: 1799415485522}
+    - id: 175112192
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
-      dead_letter: {queue: recent-failing, reason: discarded, last_failed_ms: 1799413636850}
+      dead_letter: {queue: recent-failing, reason: discarded, last_failed_ms: 1799415485545}
 - method: Queues.GetQueue
   request: {name: recent-once}
   answer:
@@ -294,7 +317,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - {id: 148897792, state: MESSAGE_STATE_READY, body: stored once, size: 11}
+    - {id: 181403648, state: MESSAGE_STATE_READY, body: stored once, size: 11}
 - method: Queues.GetQueue
   request: {name: recent-allowed}
   answer:
@@ -317,7 +340,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$JTFKPK24VCxlujvU3X31wg$judXg8GJa+sWASaSVvhDAtaeENZq+jajV9QTieCnvXg
+      password_hash: $scrypt$ln=15,r=8,p=3$htzOn8n3VpgG2Ypjh6QmXw$LonhkwC/U7xAt82YH8MMEndHjY998/DEJNCcNXYZ91w
     total: 1
     pepper_ids: ['']
 - method: Accounts.ListRoles
@@ -350,7 +373,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 165675008
+    - id: 198180864
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -358,21 +381,43 @@ reads:
       headers:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
-    - id: 165675009
+    - id: 198180865
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
       headers:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - {id: 226492416, state: MESSAGE_STATE_READY, body: redriven, size: 8}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\x90\0\x02"}
-  metadata: {username: old-worker, syb-token: 8787565a-4ca5-4240-86f6-383e19b90818}
+  metadata: {username: old-worker, syb-token: 3e5c48cb-fe96-49e2-8a75-91c46c2f2b5f}
   answer: {status: true}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\x90\0\x03"}
-  metadata: {username: old-worker, syb-token: 8787565a-4ca5-4240-86f6-383e19b90818}
+  metadata: {username: old-worker, syb-token: 3e5c48cb-fe96-49e2-8a75-91c46c2f2b5f}
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-second-key, data: by the stored key}
@@ -410,11 +455,11 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 39a35519-c9b9-4b1f-a010-eca073fe3832}
+  metadata: {username: old-ann, syb-token: 478d75fe-a16c-4588-a6a6-a5a6f521f7c9}
   answer: {status: true}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 39a35519-c9b9-4b1f-a010-eca073fe3832}
+  metadata: {username: old-ann, syb-token: 478d75fe-a16c-4588-a6a6-a5a6f521f7c9}
   answer: {error: PERMISSION_DENIED}
 - method: GetMessages
   request: {queueName: old-deleted, amount: 1}
@@ -432,6 +477,28 @@ changes:
   answer:
     messages:
     - {data: with headers}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: ffd7316f-0307-4d99-bc10-9a6e4bdb7e79}
+  answer: {error: PERMISSION_DENIED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 66bc23b1-3ce3-4459-8ef3-1b201d327687}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 703856d2-ac22-42ef-858b-9ecc3ea7b23a}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -443,12 +510,12 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\a\xC0\0\x02"}
-  metadata: {username: recent-worker, syb-token: f4b7a792-6e3b-4940-9088-e0d63476e068}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\t\xB0\0\x02"}
+  metadata: {username: recent-worker, syb-token: 597748d5-9eef-40c4-b567-c7a817bfa9c2}
   answer: {status: true}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\a\xC0\0\x03"}
-  metadata: {username: recent-worker, syb-token: f4b7a792-6e3b-4940-9088-e0d63476e068}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\t\xB0\0\x03"}
+  metadata: {username: recent-worker, syb-token: 597748d5-9eef-40c4-b567-c7a817bfa9c2}
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-second-key, data: by the stored key}
@@ -486,11 +553,11 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 336c4676-b3ae-4a3c-bc67-f6e51ee1073b}
+  metadata: {username: recent-ann, syb-token: d62ebccf-5a49-4a7c-a2da-86f86361cfed}
   answer: {status: true}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 336c4676-b3ae-4a3c-bc67-f6e51ee1073b}
+  metadata: {username: recent-ann, syb-token: d62ebccf-5a49-4a7c-a2da-86f86361cfed}
   answer: {error: PERMISSION_DENIED}
 - method: GetMessages
   request: {queueName: recent-deleted, amount: 1}
@@ -508,3 +575,25 @@ changes:
   answer:
     messages:
     - {data: with headers}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 4b5f3dfd-c101-4087-806d-a28b9866584f}
+  answer: {error: PERMISSION_DENIED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 52744551-b7e5-49a5-a187-6f2d1fdee9dd}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: abdc8b3d-547d-4db5-bbac-b3d5c8bc8ed8}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}

@@ -2,26 +2,37 @@
 release: 0.3.0
 commit: d3358dd7
 state_version: 3
-written_ms: 1799413543519
+written_ms: 1799416493104
 members:
   1:
-    checkpoint_index: 137
-    last_index: 214
-    digest: b0b6d7dc62d0e9445bb7b4ff3fbf2d9e7ff6faff2e111d6f3000d5512de1eb30
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 200
+    last_index: 336
+    digest: 2a90cef1cb14be4419dfd53c9f41612276d0615d15c485d55eb27808e7c1620a
+    files: [cold-0000000001-0000000008-0000000003, log-0000000009, log-0000000010]
   2:
-    checkpoint_index: 137
-    last_index: 214
-    digest: b0b6d7dc62d0e9445bb7b4ff3fbf2d9e7ff6faff2e111d6f3000d5512de1eb30
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 199
+    last_index: 336
+    digest: 2a90cef1cb14be4419dfd53c9f41612276d0615d15c485d55eb27808e7c1620a
+    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010]
   3:
-    checkpoint_index: 137
-    last_index: 214
-    digest: b0b6d7dc62d0e9445bb7b4ff3fbf2d9e7ff6faff2e111d6f3000d5512de1eb30
-    files: [cold-0000000001-0000000001-0000000001, cold-0000000002-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 199
+    last_index: 336
+    digest: 2a90cef1cb14be4419dfd53c9f41612276d0615d15c485d55eb27808e7c1620a
+    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010]
+restored:
+  logged:
+    checkpoint_index: 339
+    last_index: 342
+    digest: d55732f525b80e2e69a65cacefcd6051736285b738e4b47d56303045e6a68c2d
+    files: [cold-0000000001-0000000008-0000000003, log-0000000009, log-0000000010, log-0000000011]
+  checkpointed:
+    checkpoint_index: 402
+    last_index: 405
+    digest: 55110d66a9cfb39a5d54e9b88512ecdb9e3220904d7f34d4a067ac40cd73abca
+    files: [cold-0000000001-0000000009-0000000004, cold-0000000010-0000000015-0000000006, log-0000000016, log-0000000017]
 backups:
-  plain: [20270108T130440Z-217]
-  corrupt: [20270108T130447Z-254, 20270108T130454Z-262]
+  plain: [20270108T135437Z-339]
+  corrupt: [20270108T135441Z-384, 20270108T135441Z-391]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -57,19 +68,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 6b90425dc032d3e692b9da7a940fa535
+      session: 9735f535ad9f67b2229cdaa3a35b39b9
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 6b90425dc032d3e692b9da7a940fa535
+      session: 9735f535ad9f67b2229cdaa3a35b39b9
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 6b90425dc032d3e692b9da7a940fa535
+      session: 9735f535ad9f67b2229cdaa3a35b39b9
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -118,7 +129,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 6b90425dc032d3e692b9da7a940fa535
+    - id: 9735f535ad9f67b2229cdaa3a35b39b9
       username: old-worker
       held:
       - {queue: old-orders, messages: 3}
@@ -167,10 +178,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413428397
-        last_failed_ms: 1799413428397
+        first_failed_ms: 1799416437499
+        last_failed_ms: 1799416437499
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413428397}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799416437499}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -179,9 +190,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413428447
+        last_failed_ms: 1799416437514
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413428447}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799416437514}
       destination: {routing_key: old-failing}
 - method: Queues.GetQueue
   request: {name: old-once}
@@ -226,14 +237,14 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$Di0E+s1sq2kvoqN9UfU+yw$0NW8KK51E6rSkgaI8JmhyfFnMiUDRtjmoDUl1tfTAm4
+      password_hash: $scrypt$ln=15,r=8,p=3$0teAwpe/oTmv031E3Vftfw$aCEcSpcxQqg1h6ECeEK9bU8gemoGg6MsTc0LOFCLcU4
     total: 1
     pepper_ids: ['']
   restored:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$Di0E+s1sq2kvoqN9UfU+yw$0NW8KK51E6rSkgaI8JmhyfFnMiUDRtjmoDUl1tfTAm4
+      password_hash: $scrypt$ln=15,r=8,p=3$0teAwpe/oTmv031E3Vftfw$aCEcSpcxQqg1h6ECeEK9bU8gemoGg6MsTc0LOFCLcU4
     total: 1
     pepper_ids: ['']
 - method: Accounts.ListRoles
@@ -276,7 +287,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499832989
+      ready_at_ms: 1799502839554
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -314,15 +325,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799501086642
-      expires_at_ms: 1800191033088
+      ready_at_ms: 1799504093061
+      expires_at_ms: 1800194039576
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586233232
+      expires_at_ms: 1799589239599
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -331,34 +342,35 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800191033258
+      expires_at_ms: 1800194039602
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672633300
+      ready_at_ms: 1799675639612
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191033331
+      expires_at_ms: 1800194039617
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191033360
+      expires_at_ms: 1800194039625
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
-    total: 2
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout}
+    total: 3
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -409,9 +421,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413433619
+        last_failed_ms: 1799416439692
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413433619}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799416439692}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -483,6 +495,43 @@ reads:
         texts: {content-type: application/json, nested: '{"list": [true]}', number: '7'}
       destination: {routing_key: old-amqp}
 - method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 105906176
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
     queue:
@@ -497,32 +546,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 85983232
+    - id: 145752064
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 94371840
+    - id: 154140672
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 102760448
+    - id: 162529280
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 111149056
+    - id: 170917888
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 119537664
+    - id: 179306496
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 127926272
+    - id: 187695104
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -551,69 +600,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 152043521
+    - id: 218103809
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 152043522
+    - id: 218103810
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: ede4c8357d6f327ae7ab2fea97439f56
+      session: 8775d9114bb594db3f502e95e5d2329d
       destination: {routing_key: recent-orders}
-    - id: 152043523
+    - id: 218103811
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: ede4c8357d6f327ae7ab2fea97439f56
+      session: 8775d9114bb594db3f502e95e5d2329d
       destination: {routing_key: recent-orders}
-    - id: 152043524
+    - id: 218103812
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: ede4c8357d6f327ae7ab2fea97439f56
+      session: 8775d9114bb594db3f502e95e5d2329d
       destination: {routing_key: recent-orders}
-    - id: 152043525
+    - id: 218103813
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 153092096
+    - id: 219152384
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 152043521
+    - id: 218103809
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 152043522
+    - id: 218103810
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 152043523
+    - id: 218103811
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 152043524
+    - id: 218103812
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 152043525
+    - id: 218103813
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 153092096
+    - id: 219152384
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -622,7 +671,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: ede4c8357d6f327ae7ab2fea97439f56
+    - id: 8775d9114bb594db3f502e95e5d2329d
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3}
@@ -663,7 +712,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 161480704
+    - id: 227540992
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -671,21 +720,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413454105
-        last_failed_ms: 1799413454105
+        first_failed_ms: 1799416457282
+        last_failed_ms: 1799416457282
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413454105}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799416457282}
       destination: {routing_key: recent-failing}
-    - id: 164626432
+    - id: 230686720
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413454144
+        last_failed_ms: 1799416457302
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413454144}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799416457302}
       destination: {routing_key: recent-failing}
 - method: Queues.GetQueue
   request: {name: recent-once}
@@ -702,7 +751,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 169869312
+    - id: 235929600
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -730,14 +779,14 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$pgGkqGzT6eCrur0ElcNkhg$CymnaG9m0yhCsX/znX6vTvKZLIqjStlntqk6kH/isW0
+      password_hash: $scrypt$ln=15,r=8,p=3$GjSNW2pG48eNOrBKgwD16A$nNW/0ait6q+SKo02aylVFhnTHKBFjhbz1JNFQGRrCcw
     total: 1
     pepper_ids: ['']
   restored:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$pgGkqGzT6eCrur0ElcNkhg$CymnaG9m0yhCsX/znX6vTvKZLIqjStlntqk6kH/isW0
+      password_hash: $scrypt$ln=15,r=8,p=3$GjSNW2pG48eNOrBKgwD16A$nNW/0ait6q+SKo02aylVFhnTHKBFjhbz1JNFQGRrCcw
     total: 1
     pepper_ids: ['']
 - method: Accounts.ListRoles
@@ -771,7 +820,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 186646528
+    - id: 252706816
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -780,8 +829,8 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499858375
-    - id: 186646529
+      ready_at_ms: 1799502859158
+    - id: 252706817
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -804,22 +853,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 192937984
+    - id: 258998272
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799501998448
-      expires_at_ms: 1800191058464
-    - id: 197132288
+      ready_at_ms: 1799510020843
+      expires_at_ms: 1800194059189
+    - id: 263192576
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586258528
-    - id: 198180864
+      expires_at_ms: 1799589259225
+    - id: 264241152
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -827,34 +876,35 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800191058543
-    - id: 199229440
+      expires_at_ms: 1800194059231
+    - id: 265289728
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672658562
-    - id: 200278016
+      ready_at_ms: 1799675659238
+    - id: 266338304
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191058577
-    - id: 201326592
+      expires_at_ms: 1800194059245
+    - id: 267386880
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191058586
+      expires_at_ms: 1800194059251
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
-    total: 2
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout}
+    total: 3
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -878,7 +928,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 210763776
+    - id: 276824064
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -898,18 +948,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 209715200
+    - id: 275775488
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413458717
+        last_failed_ms: 1799416459344
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413458717}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799416459344}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 211812352
+    - id: 277872640
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -929,7 +979,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 213909504
+    - id: 279969792
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -971,22 +1021,59 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 223346688
+    - id: 289406976
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
       headers:
         texts: {content-type: application/json, nested: '{"list": [true]}', number: '7'}
       destination: {routing_key: recent-amqp}
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 313524224
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+    total: 1
+    pepper_ids: ['']
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: d261d373-ddc3-4621-9ed9-d4de2c26ea60}
+  metadata: {username: old-worker, syb-token: b3de617b-f48a-44f8-b19d-4e2f15a1296a}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: d261d373-ddc3-4621-9ed9-d4de2c26ea60}
+  metadata: {username: old-worker, syb-token: b3de617b-f48a-44f8-b19d-4e2f15a1296a}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1034,12 +1121,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 33b0285f-7e1a-4541-9711-191cebd509c2}
+  metadata: {username: old-ann, syb-token: c49c604f-9141-4cf0-8ca1-5839eb61d153}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 33b0285f-7e1a-4541-9711-191cebd509c2}
+  metadata: {username: old-ann, syb-token: c49c604f-9141-4cf0-8ca1-5839eb61d153}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1086,6 +1173,32 @@ changes:
   answer:
     messages:
     - {data: '{}'}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: dcb76344-7a20-4830-b1c7-3fe036d60848}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: ca285ed2-354e-4b96-942e-2d89408d2b1b}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: c84510b7-466b-4dc5-8e5b-8201662376c0}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -1097,13 +1210,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\t\x10\0\x02"}
-  metadata: {username: recent-worker, syb-token: a39104dd-c282-432d-b2f0-d540b8ab8d8e}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\r\0\0\x02"}
+  metadata: {username: recent-worker, syb-token: b9c76e41-b515-431c-88f8-9401c64d0a42}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\t\x10\0\x03"}
-  metadata: {username: recent-worker, syb-token: a39104dd-c282-432d-b2f0-d540b8ab8d8e}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\r\0\0\x03"}
+  metadata: {username: recent-worker, syb-token: b9c76e41-b515-431c-88f8-9401c64d0a42}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1151,12 +1264,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 6b22af05-202c-40c2-93da-d49a89643d38}
+  metadata: {username: recent-ann, syb-token: c13cddba-7132-43e4-9132-644eebf1008b}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 6b22af05-202c-40c2-93da-d49a89643d38}
+  metadata: {username: recent-ann, syb-token: c13cddba-7132-43e4-9132-644eebf1008b}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1203,3 +1316,29 @@ changes:
   answer:
     messages:
     - {data: '{}'}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 24ace09a-d754-4c87-b701-5576c2775827}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 42f43830-53be-4b75-80f3-c2a6f6629b14}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 25614460-ff7d-4b00-a403-c6e5bd89e9a4}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}

@@ -2,26 +2,38 @@
 release: 0.4.0
 commit: '10476805'
 state_version: 4
-written_ms: 1799412967496
+written_ms: 1799415601136
 members:
   1:
-    checkpoint_index: 153
-    last_index: 264
-    digest: 7abfe960196a1d10ede48536245a136b787ab46773fee76122d0f57e688f2e63
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 256
+    last_index: 457
+    digest: 382b837f082d65f9dca43c9b5da40125438af6bdb809552e71343ba130b3e622
+    files: [cold-0000000001-0000000007-0000000003, log-0000000008, log-0000000009, log-0000000010, log-0000000011]
   2:
-    checkpoint_index: 156
-    last_index: 264
-    digest: 7abfe960196a1d10ede48536245a136b787ab46773fee76122d0f57e688f2e63
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 258
+    last_index: 457
+    digest: 382b837f082d65f9dca43c9b5da40125438af6bdb809552e71343ba130b3e622
+    files: [cold-0000000001-0000000007-0000000003, log-0000000008, log-0000000009, log-0000000010, log-0000000011]
   3:
-    checkpoint_index: 156
-    last_index: 264
-    digest: 7abfe960196a1d10ede48536245a136b787ab46773fee76122d0f57e688f2e63
-    files: [cold-0000000001-0000000006-0000000002, log-0000000008, log-0000000009]
+    checkpoint_index: 258
+    last_index: 457
+    digest: 382b837f082d65f9dca43c9b5da40125438af6bdb809552e71343ba130b3e622
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000009, log-0000000010, log-0000000011]
+restored:
+  logged:
+    checkpoint_index: 460
+    last_index: 463
+    digest: 665c9aae4eaa9b913591ca4cc4b94c82f4f70428062801a4ae12bef610c2b1e1
+    files: [cold-0000000001-0000000007-0000000003, log-0000000009, log-0000000010, log-0000000011, log-0000000012]
+  checkpointed:
+    checkpoint_index: 528
+    last_index: 530
+    digest: 2fba53cfffa77f731df82fe013850064af1efa01a82621afc11df5af577cd5e4
+    files: [cold-0000000001-0000000007-0000000003, cold-0000000009-0000000011-0000000005, log-0000000012, log-0000000013, log-0000000014, log-0000000015, log-0000000016,
+      log-0000000017, log-0000000018]
 backups:
-  plain: [20270108T125546Z-268]
-  encrypted: [20270108T125549Z-273]
+  plain: [20270108T133937Z-460]
+  encrypted: [20270108T133938Z-464]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -57,19 +69,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 0f828f5f175d9b1295c2952e260e85cc
+      session: 865c24199992864484680f175e5ef8e8
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 0f828f5f175d9b1295c2952e260e85cc
+      session: 865c24199992864484680f175e5ef8e8
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 0f828f5f175d9b1295c2952e260e85cc
+      session: 865c24199992864484680f175e5ef8e8
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -118,7 +130,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 0f828f5f175d9b1295c2952e260e85cc
+    - id: 865c24199992864484680f175e5ef8e8
       username: old-worker
       held:
       - {queue: old-orders, messages: 3}
@@ -167,10 +179,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799412903441
-        last_failed_ms: 1799412903441
+        first_failed_ms: 1799415516675
+        last_failed_ms: 1799415516675
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799412903441}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799415516675}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -179,9 +191,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799412903479
+        last_failed_ms: 1799415516703
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799412903479}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799415516703}
       destination: {routing_key: old-failing}
 - method: Queues.GetQueue
   request: {name: old-once}
@@ -226,7 +238,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$6AUkoRdjzWHFDdC/CsCH4A$TlM5j6KfAJHxsAYqsIa9FnKJbg0Ahinj0B2WVfPtKAg
+      password_hash: $scrypt$ln=15,r=8,p=3$UvvNAQJryr57rptGdNHZ4A$e7EUsRSGKr+W17zme4Gk5cTaM2dwsAQXZ0ry4Wy/OoE
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -234,7 +246,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$6AUkoRdjzWHFDdC/CsCH4A$TlM5j6KfAJHxsAYqsIa9FnKJbg0Ahinj0B2WVfPtKAg
+      password_hash: $scrypt$ln=15,r=8,p=3$UvvNAQJryr57rptGdNHZ4A$e7EUsRSGKr+W17zme4Gk5cTaM2dwsAQXZ0ry4Wy/OoE
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -278,7 +290,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499307644
+      ready_at_ms: 1799501920511
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -316,15 +328,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799500561212
-      expires_at_ms: 1800190507704
+      ready_at_ms: 1799503174025
+      expires_at_ms: 1800193120541
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799585707754
+      expires_at_ms: 1799588320561
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -333,36 +345,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800190507769
+      expires_at_ms: 1800193120564
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672107780
+      ready_at_ms: 1799674720570
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190507798
+      expires_at_ms: 1800193120581
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190507809
+      expires_at_ms: 1800193120586
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -413,9 +427,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799412907959
+        last_failed_ms: 1799415520639
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799412907959}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799415520639}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -496,7 +510,7 @@ reads:
   request: {name: old-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 84934656
+    - id: 83886080
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -509,8 +523,8 @@ reads:
     - name: /
       is_default: true
       limits: {}
-      queues: 28
-      bytes: 11330
+      queues: 40
+      bytes: 11390
     - name: old-tenant
       description: a tenant
       tags: [eu]
@@ -586,6 +600,94 @@ reads:
   answer:
     messages: []
 - method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 126877696
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 162529280
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 161480704
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799415530396
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799415530396}
+      destination: {routing_key: old-predating}
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
     queue:
@@ -600,32 +702,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 105906176
+    - id: 202375168
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 114294784
+    - id: 210763776
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 122683392
+    - id: 219152384
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 131072000
+    - id: 227540992
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 139460608
+    - id: 235929600
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 147849216
+    - id: 244318208
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -654,69 +756,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 173015041
+    - id: 277872641
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 173015042
+    - id: 277872642
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 1c5ea801f3a9dd03995e1f83bd3928a3
+      session: c4e88d8ff5dc248e613afc884d1a4294
       destination: {routing_key: recent-orders}
-    - id: 173015043
+    - id: 277872643
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 1c5ea801f3a9dd03995e1f83bd3928a3
+      session: c4e88d8ff5dc248e613afc884d1a4294
       destination: {routing_key: recent-orders}
-    - id: 173015044
+    - id: 277872644
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 1c5ea801f3a9dd03995e1f83bd3928a3
+      session: c4e88d8ff5dc248e613afc884d1a4294
       destination: {routing_key: recent-orders}
-    - id: 173015045
+    - id: 277872645
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 174063616
+    - id: 278921216
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 173015041
+    - id: 277872641
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 173015042
+    - id: 277872642
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 173015043
+    - id: 277872643
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 173015044
+    - id: 277872644
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 173015045
+    - id: 277872645
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 174063616
+    - id: 278921216
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -725,7 +827,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 1c5ea801f3a9dd03995e1f83bd3928a3
+    - id: c4e88d8ff5dc248e613afc884d1a4294
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3}
@@ -766,7 +868,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 182452224
+    - id: 287309824
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -774,21 +876,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799412928008
-        last_failed_ms: 1799412928008
+        first_failed_ms: 1799415545191
+        last_failed_ms: 1799415545191
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799412928008}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799415545191}
       destination: {routing_key: recent-failing}
-    - id: 186646528
+    - id: 291504128
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799412928038
+        last_failed_ms: 1799415545237
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799412928038}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799415545237}
       destination: {routing_key: recent-failing}
 - method: Queues.GetQueue
   request: {name: recent-once}
@@ -805,7 +907,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 191889408
+    - id: 297795584
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -833,7 +935,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$9gXWc4yNbZM/oOh5jCBbCw$PcJIve/sO/C2vLnZ8aZeSKsSPH8pduOpq+uR3/OS3xA
+      password_hash: $scrypt$ln=15,r=8,p=3$CoA4KDhE+Qi4XIu1X4pnTQ$n6g925PIvzRXKKTO6DCaPMI5xbViz62I+X3GSfCNffM
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -841,7 +943,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$9gXWc4yNbZM/oOh5jCBbCw$PcJIve/sO/C2vLnZ8aZeSKsSPH8pduOpq+uR3/OS3xA
+      password_hash: $scrypt$ln=15,r=8,p=3$CoA4KDhE+Qi4XIu1X4pnTQ$n6g925PIvzRXKKTO6DCaPMI5xbViz62I+X3GSfCNffM
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -876,7 +978,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 211812352
+    - id: 316669952
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -885,8 +987,8 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499330706
-    - id: 211812353
+      ready_at_ms: 1799501949632
+    - id: 316669953
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -909,22 +1011,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 219152384
+    - id: 324009984
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799504834907
-      expires_at_ms: 1800190530768
-    - id: 224395264
+      ready_at_ms: 1799503630886
+      expires_at_ms: 1800193150051
+    - id: 329252864
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799585730828
-    - id: 225443840
+      expires_at_ms: 1799588350161
+    - id: 330301440
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -932,36 +1034,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800190530851
-    - id: 226492416
+      expires_at_ms: 1800193150170
+    - id: 331350016
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672130870
-    - id: 227540992
+      ready_at_ms: 1799674750186
+    - id: 332398592
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190530878
-    - id: 228589568
+      expires_at_ms: 1800193150205
+    - id: 333447168
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190530891
+      expires_at_ms: 1800193150224
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -985,7 +1089,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 242221056
+    - id: 347078656
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -1005,18 +1109,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 241172480
+    - id: 346030080
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799412931032
+        last_failed_ms: 1799415550439
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799412931032}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799415550439}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 243269632
+    - id: 348127232
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -1036,7 +1140,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 245366784
+    - id: 350224384
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -1088,7 +1192,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 257949696
+    - id: 362807296
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1131,7 +1235,7 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 266338304
+    - id: 371195904
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -1157,15 +1261,102 @@ reads:
   request: {name: recent-matched, page_size: 1000}
   answer:
     messages: []
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 406847488
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 443547648
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 442499072
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799415558494
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799415558494}
+      destination: {routing_key: recent-predating}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 64ac4e1d-1820-4ed7-a50c-39d76290e32b}
+  metadata: {username: old-worker, syb-token: 7942aadd-d88f-447f-b09d-d58f3f47eb97}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 64ac4e1d-1820-4ed7-a50c-39d76290e32b}
+  metadata: {username: old-worker, syb-token: 7942aadd-d88f-447f-b09d-d58f3f47eb97}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1213,12 +1404,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 851d4311-81d0-42ce-aa9b-11420f2eeef9}
+  metadata: {username: old-ann, syb-token: 91f9cc68-c0ad-46de-a885-7e13f0108284}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 851d4311-81d0-42ce-aa9b-11420f2eeef9}
+  metadata: {username: old-ann, syb-token: 91f9cc68-c0ad-46de-a885-7e13f0108284}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1291,6 +1482,42 @@ changes:
     messages:
     - {data: old-x-headers}
     - {data: old-x-hash}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 8647d12a-e6d1-4eca-badd-a616d5845f4f}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 6e186d79-b9ba-4a42-86c3-211f72fc8e9e}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 2024ea59-8be2-4840-af89-56d6abd2a98c}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -1302,13 +1529,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\nP\0\x02"}
-  metadata: {username: recent-worker, syb-token: c94129cf-e1c5-4019-8cdb-8f391027a758}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x10\x90\0\x02"}
+  metadata: {username: recent-worker, syb-token: 3e2ea800-70a1-41c7-b76e-3a5993f4d7cc}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\nP\0\x03"}
-  metadata: {username: recent-worker, syb-token: c94129cf-e1c5-4019-8cdb-8f391027a758}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x10\x90\0\x03"}
+  metadata: {username: recent-worker, syb-token: 3e2ea800-70a1-41c7-b76e-3a5993f4d7cc}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1356,12 +1583,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 73890a30-7dff-440c-ad30-59e778705e09}
+  metadata: {username: recent-ann, syb-token: ecc9fe7c-caeb-4832-9767-9a514b4d2d34}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 73890a30-7dff-440c-ad30-59e778705e09}
+  metadata: {username: recent-ann, syb-token: ecc9fe7c-caeb-4832-9767-9a514b4d2d34}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1434,3 +1661,39 @@ changes:
     messages:
     - {data: recent-x-headers}
     - {data: recent-x-hash}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: bc21c397-7445-4e43-a4d9-ab4630efaab9}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: f7c5f4ca-d0ee-4c26-80ef-89c844da5448}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 9f74dd0d-42b6-4703-b751-f4d530b29fba}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}

@@ -2,26 +2,38 @@
 release: 0.5.0
 commit: da3cbe44
 state_version: 5
-written_ms: 1799413395936
+written_ms: 1799415713483
 members:
   1:
-    checkpoint_index: 174
-    last_index: 298
-    digest: b997c07c655d14db9c4771343d692ac5efeaa5673d621134552608593374eda4
-    files: [cold-0000000001-0000000005-0000000002, cold-0000000006-0000000007-0000000004, log-0000000009, log-0000000010]
+    checkpoint_index: 296
+    last_index: 539
+    digest: 3226065ad3bbceba9db28820288d053601655afa059c95d99e17fec04021f147
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000010, log-0000000011, log-0000000012, log-0000000013]
   2:
-    checkpoint_index: 167
-    last_index: 298
-    digest: b997c07c655d14db9c4771343d692ac5efeaa5673d621134552608593374eda4
-    files: [cold-0000000001-0000000006-0000000002, cold-0000000007-0000000007-0000000003, log-0000000008, log-0000000009, log-0000000010]
+    checkpoint_index: 291
+    last_index: 539
+    digest: 3226065ad3bbceba9db28820288d053601655afa059c95d99e17fec04021f147
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000004, log-0000000010, log-0000000011, log-0000000012, log-0000000013]
   3:
-    checkpoint_index: 167
-    last_index: 298
-    digest: b997c07c655d14db9c4771343d692ac5efeaa5673d621134552608593374eda4
-    files: [cold-0000000001-0000000006-0000000002, cold-0000000007-0000000007-0000000003, log-0000000008, log-0000000009, log-0000000010]
+    checkpoint_index: 295
+    last_index: 539
+    digest: 3226065ad3bbceba9db28820288d053601655afa059c95d99e17fec04021f147
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, cold-0000000008-0000000008-0000000004, log-0000000010, log-0000000011, log-0000000012,
+      log-0000000013]
+restored:
+  logged:
+    checkpoint_index: 544
+    last_index: 547
+    digest: 964043131ffc5e59cf89f38364f227f7a9d33929b3f98655089fcb3271ef7514
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
+  checkpointed:
+    checkpoint_index: 614
+    last_index: 616
+    digest: ede9bcc857e64c4a9358d526d1dbeda60d8754b5334157f6252505f165860e05
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000012-0000000004, cold-0000000013-0000000018-0000000006, log-0000000019, log-0000000021]
 backups:
-  plain: [20270108T130247Z-301]
-  encrypted: [20270108T130251Z-305]
+  plain: [20270108T134115Z-544]
+  encrypted: [20270108T134117Z-548]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -65,19 +77,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 9a88638121db47fb6842a1b030016391
+      session: 94c5ded5685e599600d715864c016191
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 9a88638121db47fb6842a1b030016391
+      session: 94c5ded5685e599600d715864c016191
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 9a88638121db47fb6842a1b030016391
+      session: 94c5ded5685e599600d715864c016191
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -126,7 +138,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: 9a88638121db47fb6842a1b030016391
+    - id: 94c5ded5685e599600d715864c016191
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -183,10 +195,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413295328
-        last_failed_ms: 1799413295328
+        first_failed_ms: 1799415613865
+        last_failed_ms: 1799415613865
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413295328}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799415613865}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -195,9 +207,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413295370
+        last_failed_ms: 1799415613882
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413295370}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799415613882}
       destination: {routing_key: old-failing}
 - method: Queues.GetQueue
   request: {name: old-once}
@@ -250,7 +262,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$BKBih2f461WxQGmbgyf54A$xPCl9vSbPkmv0tvyola2xQ3LoU+8IUIlvciiIXd7mpU
+      password_hash: $scrypt$ln=15,r=8,p=3$cGpAxBI3oMqBUFZ9p4CIng$RlX3BhKrgcjoz6Qx85E3hiCsNBu/040pxQz7QB9wH08
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -258,7 +270,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$BKBih2f461WxQGmbgyf54A$xPCl9vSbPkmv0tvyola2xQ3LoU+8IUIlvciiIXd7mpU
+      password_hash: $scrypt$ln=15,r=8,p=3$cGpAxBI3oMqBUFZ9p4CIng$RlX3BhKrgcjoz6Qx85E3hiCsNBu/040pxQz7QB9wH08
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -306,7 +318,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499701852
+      ready_at_ms: 1799502016411
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -348,15 +360,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799500955401
-      expires_at_ms: 1800190901897
+      ready_at_ms: 1799503269923
+      expires_at_ms: 1800193216434
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586101943
+      expires_at_ms: 1799588416460
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -365,36 +377,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800190901955
+      expires_at_ms: 1800193216464
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672501965
+      ready_at_ms: 1799674816472
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190901979
+      expires_at_ms: 1800193216481
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190901990
+      expires_at_ms: 1800193216486
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -453,9 +467,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413302074
+        last_failed_ms: 1799415616566
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413302074}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799415616566}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -563,18 +577,18 @@ reads:
     - name: /
       is_default: true
       limits: {}
-      queues: 30
-      bytes: 11400
+      queues: 50
+      bytes: 11609
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -623,7 +637,7 @@ reads:
   metadata: {syb-vhost: old-tenant}
   answer:
     messages:
-    - id: 93323264
+    - id: 92274688
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -669,7 +683,7 @@ reads:
         durable: true
         options: {retention_ms: 2592000000}
         defaults: {}
-      stream: {next_offset: 5, first_ms: 1799413305156, readers: 1}
+      stream: {next_offset: 5, first_ms: 1799415617762, readers: 1}
 - method: Queues.PeekMessages
   request: {name: old-events, page_size: 1000}
   answer:
@@ -714,6 +728,179 @@ reads:
     readers:
     - {name: billing, offset: 2, lag: 3}
 - method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 139460608
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 173015040
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 171966464
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799415624012
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799415624012}
+      destination: {routing_key: old-predating}
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream: {next_offset: 1, first_ms: 1799415624935, readers: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 197132288
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
     queue:
@@ -732,32 +919,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 120586240
+    - id: 236978176
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 128974848
+    - id: 246415360
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 137363456
+    - id: 254803968
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 145752064
+    - id: 263192576
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 154140672
+    - id: 271581184
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 162529280
+    - id: 279969792
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -794,69 +981,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 193986561
+    - id: 322961409
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 193986562
+    - id: 322961410
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 5d9089d195a57101523c858c71e329cd
+      session: abfa32fc0d9a4ff6efc5f22deb443634
       destination: {routing_key: recent-orders}
-    - id: 193986563
+    - id: 322961411
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 5d9089d195a57101523c858c71e329cd
+      session: abfa32fc0d9a4ff6efc5f22deb443634
       destination: {routing_key: recent-orders}
-    - id: 193986564
+    - id: 322961412
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 5d9089d195a57101523c858c71e329cd
+      session: abfa32fc0d9a4ff6efc5f22deb443634
       destination: {routing_key: recent-orders}
-    - id: 193986565
+    - id: 322961413
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 195035136
+    - id: 324009984
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 193986561
+    - id: 322961409
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 193986562
+    - id: 322961410
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 193986563
+    - id: 322961411
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 193986564
+    - id: 322961412
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 193986565
+    - id: 322961413
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 195035136
+    - id: 324009984
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -865,7 +1052,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 5d9089d195a57101523c858c71e329cd
+    - id: abfa32fc0d9a4ff6efc5f22deb443634
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -914,7 +1101,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 204472320
+    - id: 332398592
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -922,21 +1109,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413328554
-        last_failed_ms: 1799413328554
+        first_failed_ms: 1799415639980
+        last_failed_ms: 1799415639980
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413328554}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799415639980}
       destination: {routing_key: recent-failing}
-    - id: 207618048
+    - id: 336592896
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413328638
+        last_failed_ms: 1799415640009
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413328638}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799415640009}
       destination: {routing_key: recent-failing}
 - method: Queues.GetQueue
   request: {name: recent-once}
@@ -957,7 +1144,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 213909504
+    - id: 341835776
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -989,7 +1176,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$p8+xxVf+L0ZbPZ9uwGKj5g$bdOnf5fZ+kmdUWzMMT7/He+jd1jdBcE0ulXaz8eCmQI
+      password_hash: $scrypt$ln=15,r=8,p=3$T7xEHZwPRaJYmp7kWAKOZw$oefdhYFYeQDY9qEYKYQm+eI15e7mWr/fzLykXOr4bBs
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -997,7 +1184,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$p8+xxVf+L0ZbPZ9uwGKj5g$bdOnf5fZ+kmdUWzMMT7/He+jd1jdBcE0ulXaz8eCmQI
+      password_hash: $scrypt$ln=15,r=8,p=3$T7xEHZwPRaJYmp7kWAKOZw$oefdhYFYeQDY9qEYKYQm+eI15e7mWr/fzLykXOr4bBs
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1036,7 +1223,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 233832448
+    - id: 362807296
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1045,8 +1232,8 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499736090
-    - id: 233832449
+      ready_at_ms: 1799502043871
+    - id: 362807297
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1073,22 +1260,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 242221056
+    - id: 369098752
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799511656757
-      expires_at_ms: 1800190936163
-    - id: 246415360
+      ready_at_ms: 1799506055040
+      expires_at_ms: 1800193243906
+    - id: 374341632
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586136208
-    - id: 247463936
+      expires_at_ms: 1799588443950
+    - id: 375390208
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1096,36 +1283,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800190936222
-    - id: 248512512
+      expires_at_ms: 1800193243957
+    - id: 376438784
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672536235
-    - id: 249561088
+      ready_at_ms: 1799674843964
+    - id: 377487360
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190936245
-    - id: 250609664
+      expires_at_ms: 1800193243969
+    - id: 378535936
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190936256
+      expires_at_ms: 1800193243973
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1153,7 +1342,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 265289728
+    - id: 392167424
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -1177,18 +1366,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 263192576
+    - id: 390070272
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413336458
+        last_failed_ms: 1799415644092
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413336458}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799415644092}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 266338304
+    - id: 393216000
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -1212,7 +1401,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 268435456
+    - id: 395313152
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -1274,7 +1463,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 281018368
+    - id: 407896064
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1327,7 +1516,7 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 290455552
+    - id: 417333248
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -1373,7 +1562,7 @@ reads:
         durable: true
         options: {retention_ms: 2592000000}
         defaults: {}
-      stream: {next_offset: 5, first_ms: 1799413340487, readers: 1}
+      stream: {next_offset: 5, first_ms: 1799415646124, readers: 1}
 - method: Queues.PeekMessages
   request: {name: recent-events, page_size: 1000}
   answer:
@@ -1417,15 +1606,187 @@ reads:
   answer:
     readers:
     - {name: billing, offset: 2, lag: 3}
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 465567744
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 502267904
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 501219328
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799415653532
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799415653532}
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream: {next_offset: 1, first_ms: 1799415654544, readers: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 526385152
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 7e8201ef-53ab-4e8e-9b3b-aa79543bd862}
+  metadata: {username: old-worker, syb-token: b86eb464-ab8c-425b-b7f9-22b462ea14f5}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 7e8201ef-53ab-4e8e-9b3b-aa79543bd862}
+  metadata: {username: old-worker, syb-token: b86eb464-ab8c-425b-b7f9-22b462ea14f5}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1473,12 +1834,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 6310a890-6cbe-444b-8c67-0701478a8a3b}
+  metadata: {username: old-ann, syb-token: 8a8527ca-0d9b-461b-8b93-732b42cbcf72}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 6310a890-6cbe-444b-8c67-0701478a8a3b}
+  metadata: {username: old-ann, syb-token: 8a8527ca-0d9b-461b-8b93-732b42cbcf72}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1562,17 +1923,76 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413305190
+      published_ms: 1799415617769
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413305199
+      published_ms: 1799415617772
       deliveries: 1
       offset: 3
     missed: 0
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: e9f31e7d-5664-4ff9-9fac-8a9184a041c6}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: b96a878d-665c-41bb-9123-41d73356ac1f}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: d283cb7c-7d41-4e75-b46a-ce13b58637fa}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 802bb751-ee3e-4d69-992e-049f9529b4d8}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: b0f5b233-346c-4e97-9533-f2fea5fbce2c}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -1584,13 +2004,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\v\x90\0\x02"}
-  metadata: {username: recent-worker, syb-token: 30ad16ac-95cb-4f03-9bb8-0fcabdf396e0}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x13@\0\x02"}
+  metadata: {username: recent-worker, syb-token: b881e05c-38cd-455b-9fd2-7a0d8b86293d}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\v\x90\0\x03"}
-  metadata: {username: recent-worker, syb-token: 30ad16ac-95cb-4f03-9bb8-0fcabdf396e0}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x13@\0\x03"}
+  metadata: {username: recent-worker, syb-token: b881e05c-38cd-455b-9fd2-7a0d8b86293d}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1638,12 +2058,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 296cd127-cc90-4b72-ab58-f5095ea8b509}
+  metadata: {username: recent-ann, syb-token: 12cebaf1-e1f7-45ae-ae9e-3dfc132d52f4}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 296cd127-cc90-4b72-ab58-f5095ea8b509}
+  metadata: {username: recent-ann, syb-token: 12cebaf1-e1f7-45ae-ae9e-3dfc132d52f4}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1727,14 +2147,73 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413340517
+      published_ms: 1799415646144
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413340537
+      published_ms: 1799415646151
       deliveries: 1
       offset: 3
     missed: 0
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 0bce7397-a224-47ba-9940-6e7397daeecd}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: efd44aa8-3451-43c0-9894-44dd78fe9753}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 1c454a39-0ef7-4768-a87f-b2dee0393ef8}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: 8c7845f1-d557-4f46-a5ee-34c1aebe5d23}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: c0855203-7294-4f98-addc-8ec14049fc84}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}

@@ -2,27 +2,38 @@
 release: 0.6.0
 commit: 93a1310a
 state_version: 6
-written_ms: 1799413112846
+written_ms: 1799415864868
 members:
   1:
-    checkpoint_index: 187
-    last_index: 324
-    digest: ecc3ab6955c3694f3aad3f7a11930f4241afe121f329139f583c2af935dbf6ea
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 317
+    last_index: 599
+    digest: 0e8d30e59ffa146ad7cca292db920c0ce800e7c92375f779007dce389c29d787
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000010, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   2:
-    checkpoint_index: 187
-    last_index: 324
-    digest: ecc3ab6955c3694f3aad3f7a11930f4241afe121f329139f583c2af935dbf6ea
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 327
+    last_index: 599
+    digest: 0e8d30e59ffa146ad7cca292db920c0ce800e7c92375f779007dce389c29d787
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   3:
-    checkpoint_index: 187
-    last_index: 324
-    digest: ecc3ab6955c3694f3aad3f7a11930f4241afe121f329139f583c2af935dbf6ea
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 327
+    last_index: 599
+    digest: 0e8d30e59ffa146ad7cca292db920c0ce800e7c92375f779007dce389c29d787
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
+restored:
+  logged:
+    checkpoint_index: 602
+    last_index: 606
+    digest: dea066d3536ae3762e87f6d6cfc078cd4e117fd8efa09ab598145d2c95289228
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
+  checkpointed:
+    checkpoint_index: 667
+    last_index: 671
+    digest: 72da3562e9a9f5bf75ab903d6178f8154a7838b41e11f79574711fe3f6322299
+    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000013-0000000004, cold-0000000015-0000000019-0000000006, log-0000000020, log-0000000021]
 backups:
-  plain: [20270108T125738Z-327]
-  encrypted: [20270108T125743Z-331]
-  rolled-back: [20270108T125757Z-585, 20270108T125814Z-327]
+  plain: [20270108T134335Z-602]
+  encrypted: [20270108T134337Z-606]
+  rolled-back: [20270108T134345Z-877, 20270108T134359Z-602]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -66,19 +77,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: c178c63135799fd61fd0deca809c0da5
+      session: 2b07fae34bcd891eabfc32b367dd0aae
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: c178c63135799fd61fd0deca809c0da5
+      session: 2b07fae34bcd891eabfc32b367dd0aae
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: c178c63135799fd61fd0deca809c0da5
+      session: 2b07fae34bcd891eabfc32b367dd0aae
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -127,7 +138,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: c178c63135799fd61fd0deca809c0da5
+    - id: 2b07fae34bcd891eabfc32b367dd0aae
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -184,10 +195,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799412992988
-        last_failed_ms: 1799412992988
+        first_failed_ms: 1799415730469
+        last_failed_ms: 1799415730469
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799412992988}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799415730469}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -196,9 +207,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799412993023
+        last_failed_ms: 1799415730519
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799412993023}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799415730519}
       destination: {routing_key: old-failing}
 - method: Queues.GetQueue
   request: {name: old-once}
@@ -251,7 +262,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$HRumdPU7R4fF+ViydhCbBg$QvpNdRBiWjaZhfFm2GURpJT8uYAPTA8J2wH5nAp3Xz0
+      password_hash: $scrypt$ln=15,r=8,p=3$rpmBE0hC1MZsMUh0M8l2hA$Muy/fIgBWyENH2v/f7GuLniT/1ZNWNlDlrVOCZcDa+4
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -259,7 +270,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$HRumdPU7R4fF+ViydhCbBg$QvpNdRBiWjaZhfFm2GURpJT8uYAPTA8J2wH5nAp3Xz0
+      password_hash: $scrypt$ln=15,r=8,p=3$rpmBE0hC1MZsMUh0M8l2hA$Muy/fIgBWyENH2v/f7GuLniT/1ZNWNlDlrVOCZcDa+4
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -307,7 +318,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499398256
+      ready_at_ms: 1799502136370
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -349,15 +360,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799500651811
-      expires_at_ms: 1800190598308
+      ready_at_ms: 1799503389928
+      expires_at_ms: 1800193336421
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799585798367
+      expires_at_ms: 1799588536473
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -366,36 +377,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800190598380
+      expires_at_ms: 1800193336482
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672198394
+      ready_at_ms: 1799674936490
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190598410
+      expires_at_ms: 1800193336503
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190598422
+      expires_at_ms: 1800193336518
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -454,9 +467,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799412998546
+        last_failed_ms: 1799415736665
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799412998546}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799415736665}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -564,18 +577,18 @@ reads:
     - name: /
       is_default: true
       limits: {}
-      queues: 34
-      bytes: 11498
+      queues: 54
+      bytes: 11707
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -624,7 +637,7 @@ reads:
   metadata: {syb-vhost: old-tenant}
   answer:
     messages:
-    - id: 92274688
+    - id: 93323264
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -672,7 +685,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413000989
+        first_ms: 1799415738593
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -728,10 +741,10 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
@@ -763,16 +776,193 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 122683392
+    - id: 123731968
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
-    - id: 123731968
+    - id: 124780544
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: old-limited}
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 153092096
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 190840832
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 188743680
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799415747738
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799415747738}
+      destination: {routing_key: old-predating}
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799415749032
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 216006656
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -792,32 +982,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 131072000
+    - id: 268435456
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 139460608
+    - id: 276824064
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 147849216
+    - id: 285212672
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 156237824
+    - id: 293601280
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 164626432
+    - id: 301989888
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 173015040
+    - id: 310378496
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -854,69 +1044,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 209715201
+    - id: 353370113
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 209715202
+    - id: 353370114
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 8c9261600a11a31a184afbf1fd687d80
+      session: 3560149c2a4ef32e0dcb2453271d6eda
       destination: {routing_key: recent-orders}
-    - id: 209715203
+    - id: 353370115
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 8c9261600a11a31a184afbf1fd687d80
+      session: 3560149c2a4ef32e0dcb2453271d6eda
       destination: {routing_key: recent-orders}
-    - id: 209715204
+    - id: 353370116
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 8c9261600a11a31a184afbf1fd687d80
+      session: 3560149c2a4ef32e0dcb2453271d6eda
       destination: {routing_key: recent-orders}
-    - id: 209715205
+    - id: 353370117
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 211812352
+    - id: 354418688
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 209715201
+    - id: 353370113
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 209715202
+    - id: 353370114
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 209715203
+    - id: 353370115
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 209715204
+    - id: 353370116
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 209715205
+    - id: 353370117
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 211812352
+    - id: 354418688
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -925,7 +1115,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 8c9261600a11a31a184afbf1fd687d80
+    - id: 3560149c2a4ef32e0dcb2453271d6eda
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -974,7 +1164,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 221249536
+    - id: 362807296
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -982,21 +1172,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413019769
-        last_failed_ms: 1799413019769
+        first_failed_ms: 1799415770881
+        last_failed_ms: 1799415770881
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413019769}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799415770881}
       destination: {routing_key: recent-failing}
-    - id: 224395264
+    - id: 367001600
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413019812
+        last_failed_ms: 1799415770935
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413019812}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799415770935}
       destination: {routing_key: recent-failing}
 - method: Queues.GetQueue
   request: {name: recent-once}
@@ -1017,7 +1207,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 229638144
+    - id: 373293056
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -1049,7 +1239,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$/aTaMJoX2tBRCQ5Ynu5Q5A$+G9WWVMj2moziGEywXNH69r2h+7M2zyKgBuMOHprpss
+      password_hash: $scrypt$ln=15,r=8,p=3$pxVS3B2XdsgGO78wY5ImWA$vR1iJFQ9nLfjq4fZD2jQ6NFxnwVhHhbxQtD5nBv/qsA
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1057,7 +1247,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$/aTaMJoX2tBRCQ5Ynu5Q5A$+G9WWVMj2moziGEywXNH69r2h+7M2zyKgBuMOHprpss
+      password_hash: $scrypt$ln=15,r=8,p=3$pxVS3B2XdsgGO78wY5ImWA$vR1iJFQ9nLfjq4fZD2jQ6NFxnwVhHhbxQtD5nBv/qsA
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1096,7 +1286,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 250609664
+    - id: 393216000
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1105,8 +1295,8 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499425724
-    - id: 250609665
+      ready_at_ms: 1799502176071
+    - id: 393216001
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1133,22 +1323,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 258998272
+    - id: 401604608
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799506587426
-      expires_at_ms: 1800190625781
-    - id: 263192576
+      ready_at_ms: 1799503446841
+      expires_at_ms: 1800193376144
+    - id: 405798912
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799585825816
-    - id: 264241152
+      expires_at_ms: 1799588576193
+    - id: 406847488
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1156,36 +1346,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800190625830
-    - id: 265289728
+      expires_at_ms: 1800193376205
+    - id: 407896064
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672225842
-    - id: 266338304
+      ready_at_ms: 1799674976219
+    - id: 408944640
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190625853
-    - id: 267386880
+      expires_at_ms: 1800193376229
+    - id: 409993216
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190625866
+      expires_at_ms: 1800193376239
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1213,7 +1405,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 281018368
+    - id: 423624704
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -1237,18 +1429,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 279969792
+    - id: 421527552
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413026035
+        last_failed_ms: 1799415776385
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413026035}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799415776385}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 282066944
+    - id: 424673280
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -1272,7 +1464,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 284164096
+    - id: 427819008
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -1334,7 +1526,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 297795584
+    - id: 439353344
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1387,7 +1579,7 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 305135616
+    - id: 448790528
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -1435,7 +1627,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413028879
+        first_ms: 1799415778745
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1491,17 +1683,17 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 330301440
+    - id: 473956352
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
@@ -1526,25 +1718,201 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 335544320
+    - id: 479199232
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
-    - id: 336592896
+    - id: 480247808
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: recent-limited}
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 509607936
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 550502400
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 549453824
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799415789307
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799415789307}
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799415791326
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 575668224
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 44c8b8c4-2257-454c-b595-66f670bd334b}
+  metadata: {username: old-worker, syb-token: f2fc991b-a013-4e7d-9525-74724437d9d4}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 44c8b8c4-2257-454c-b595-66f670bd334b}
+  metadata: {username: old-worker, syb-token: f2fc991b-a013-4e7d-9525-74724437d9d4}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1592,12 +1960,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: efac82d0-151a-4ab0-b51b-baa9fc1b0d7d}
+  metadata: {username: old-ann, syb-token: 9f7ecba7-6617-4e89-8742-b629a2620e5f}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: efac82d0-151a-4ab0-b51b-baa9fc1b0d7d}
+  metadata: {username: old-ann, syb-token: 9f7ecba7-6617-4e89-8742-b629a2620e5f}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1681,14 +2049,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413001020
+      published_ms: 1799415738631
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413001031
+      published_ms: 1799415738641
       deliveries: 1
       offset: 3
     missed: 0
@@ -1701,6 +2069,65 @@ changes:
   answer:
     messages:
     - {data: gets the last token}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 1a3ca254-2c05-44ae-8b22-74ab3305a38b}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 98ec6550-b251-441d-89a1-4e83af59e255}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: f4dcbe51-6a65-4ff1-94a9-108f49e72037}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 6c55547b-4d53-4218-b79a-b26e36dcfbd5}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: 0d822b44-3aef-482b-9f33-ad804c7acda2}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -1712,13 +2139,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\f\x80\0\x02"}
-  metadata: {username: recent-worker, syb-token: 1a1a7f6f-1d35-4150-bcee-4ccf0e3ba834}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x15\x10\0\x02"}
+  metadata: {username: recent-worker, syb-token: c6b1428c-6091-4010-9004-25f97ace6748}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\f\x80\0\x03"}
-  metadata: {username: recent-worker, syb-token: 1a1a7f6f-1d35-4150-bcee-4ccf0e3ba834}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x15\x10\0\x03"}
+  metadata: {username: recent-worker, syb-token: c6b1428c-6091-4010-9004-25f97ace6748}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1766,12 +2193,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 15907c21-0ebc-4f7e-b2c9-a9950764c750}
+  metadata: {username: recent-ann, syb-token: f9a51ff5-8266-400c-98f7-308c05eb32f8}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 15907c21-0ebc-4f7e-b2c9-a9950764c750}
+  metadata: {username: recent-ann, syb-token: f9a51ff5-8266-400c-98f7-308c05eb32f8}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1855,14 +2282,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413028914
+      published_ms: 1799415778769
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413028922
+      published_ms: 1799415778774
       deliveries: 1
       offset: 3
     missed: 0
@@ -1875,3 +2302,62 @@ changes:
   answer:
     messages:
     - {data: gets the last token}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: bce3703f-179f-4b05-91ee-554d3c4654cf}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 7d8cf503-5f18-4c9f-9ba9-24507dc75fe6}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 727a2588-7fa4-40ae-8047-6371fbbadf8c}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: f3a9c330-0429-49f4-acf1-3f8d5bd2f055}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 932d0e89-8dcf-4f72-87dc-b9ac9c9df229}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}

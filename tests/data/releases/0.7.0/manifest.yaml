@@ -2,26 +2,39 @@
 release: 0.7.0
 commit: 47d3482f
 state_version: 7
-written_ms: 1799413540359
+written_ms: 1799416019332
 members:
   1:
-    checkpoint_index: 194
-    last_index: 341
-    digest: c1f5fc5d95055594badf29e08c99ba771939fef31fb660cf9a0a46fa2d65b09f
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 329
+    last_index: 600
+    digest: 598d0f866998e5befc70e88e35ac155fcf8546a96246b4fa57bc0ce2f9d4c252
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   2:
-    checkpoint_index: 197
-    last_index: 341
-    digest: c1f5fc5d95055594badf29e08c99ba771939fef31fb660cf9a0a46fa2d65b09f
-    files: [cold-0000000001-0000000007-0000000002, log-0000000010, log-0000000011]
+    checkpoint_index: 328
+    last_index: 600
+    digest: 598d0f866998e5befc70e88e35ac155fcf8546a96246b4fa57bc0ce2f9d4c252
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000010, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   3:
-    checkpoint_index: 197
-    last_index: 341
-    digest: c1f5fc5d95055594badf29e08c99ba771939fef31fb660cf9a0a46fa2d65b09f
-    files: [cold-0000000001-0000000007-0000000002, log-0000000010, log-0000000011]
+    checkpoint_index: 325
+    last_index: 600
+    digest: 598d0f866998e5befc70e88e35ac155fcf8546a96246b4fa57bc0ce2f9d4c252
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000007-0000000003, cold-0000000008-0000000008-0000000004, log-0000000010, log-0000000011, log-0000000012,
+      log-0000000013, log-0000000014]
+restored:
+  logged:
+    checkpoint_index: 605
+    last_index: 609
+    digest: b6594316e9c85cd6cc3abe3bfc1eee7c1e09d6ce9ee3a4a8e9a13db9e4ee6031
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
+  checkpointed:
+    checkpoint_index: 669
+    last_index: 673
+    digest: 4d6275c7e508bc6ebc8e1330d12b2975917711f01f3abce19016cbf4575e4129
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000013-0000000004, cold-0000000014-0000000018-0000000005, cold-0000000019-0000000020-0000000006,
+      log-0000000021]
 backups:
-  plain: [20270108T130440Z-346]
-  encrypted: [20270108T130442Z-350]
+  plain: [20270108T134628Z-605]
+  encrypted: [20270108T134631Z-609]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -65,19 +78,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: ed894ec35ebdd92889acb0eaa2de93bc
+      session: 5017239eb058b74128b3782d2f77cc97
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: ed894ec35ebdd92889acb0eaa2de93bc
+      session: 5017239eb058b74128b3782d2f77cc97
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: ed894ec35ebdd92889acb0eaa2de93bc
+      session: 5017239eb058b74128b3782d2f77cc97
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -126,7 +139,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: ed894ec35ebdd92889acb0eaa2de93bc
+    - id: 5017239eb058b74128b3782d2f77cc97
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -183,10 +196,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413412392
-        last_failed_ms: 1799413412392
+        first_failed_ms: 1799415925592
+        last_failed_ms: 1799415925592
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413412392}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799415925592}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -195,9 +208,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413412442
+        last_failed_ms: 1799415925615
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413412442}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799415925615}
       destination: {routing_key: old-failing}
       error: 'ValueError: no such order'
 - method: Queues.GetQueue
@@ -251,7 +264,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$H5c3l8/3QilvClAgbDkOIg$xEqaS5WUkq4TwmqF/T3wDbkTEANa+Lh3kEQGbM7xI8Y
+      password_hash: $scrypt$ln=15,r=8,p=3$6bsXd/MlYFR9GUZQpSApdQ$uyRRGjFZhZv4PXGptD7HpyJaPDgfTN40a2eJ12EDQf8
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -259,7 +272,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$H5c3l8/3QilvClAgbDkOIg$xEqaS5WUkq4TwmqF/T3wDbkTEANa+Lh3kEQGbM7xI8Y
+      password_hash: $scrypt$ln=15,r=8,p=3$6bsXd/MlYFR9GUZQpSApdQ$uyRRGjFZhZv4PXGptD7HpyJaPDgfTN40a2eJ12EDQf8
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -307,7 +320,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499819535
+      ready_at_ms: 1799502329101
       error: 'OSError: try later'
     - id: 45088769
       state: MESSAGE_STATE_READY
@@ -350,15 +363,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799501073113
-      expires_at_ms: 1800191019607
+      ready_at_ms: 1799503582628
+      expires_at_ms: 1800193529127
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586219667
+      expires_at_ms: 1799588729163
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -367,36 +380,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800191019685
+      expires_at_ms: 1800193529170
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672619699
+      ready_at_ms: 1799675129178
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191019715
+      expires_at_ms: 1800193529184
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191019733
+      expires_at_ms: 1800193529191
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -455,9 +470,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413419877
+        last_failed_ms: 1799415929384
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413419877}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799415929384}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -565,18 +580,18 @@ reads:
     - name: /
       is_default: true
       limits: {}
-      queues: 38
-      bytes: 11552
+      queues: 58
+      bytes: 11761
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -673,7 +688,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413421710
+        first_ms: 1799415930445
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -729,17 +744,17 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: old-paused, page_size: 1000}
   answer:
     messages:
-    - id: 117440512
+    - id: 116391936
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
@@ -764,12 +779,12 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 121634816
+    - id: 120586240
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
-    - id: 122683392
+    - id: 121634816
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
@@ -793,7 +808,7 @@ reads:
   request: {name: old-unique, page_size: 1000}
   answer:
     messages:
-    - id: 128974848
+    - id: 127926272
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -828,7 +843,7 @@ reads:
   request: {name: old-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 133169152
+    - id: 132120576
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -840,6 +855,183 @@ reads:
       size: 8
       destination: {routing_key: old-tenants}
       group: quiet
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 158334976
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 193986560
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 191889408
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799415936659
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799415936659}
+      destination: {routing_key: old-predating}
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799415937458
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 218103808
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -859,32 +1051,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 137363456
+    - id: 271581184
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 146800640
+    - id: 281018368
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 155189248
+    - id: 289406976
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 163577856
+    - id: 297795584
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 171966464
+    - id: 306184192
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 180355072
+    - id: 314572800
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -921,69 +1113,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 221249537
+    - id: 356515841
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 221249538
+    - id: 356515842
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 064beb383235a8f4660ee41a3df4aee4
+      session: b2ae21c836b28ceb731a8e20669c743e
       destination: {routing_key: recent-orders}
-    - id: 221249539
+    - id: 356515843
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 064beb383235a8f4660ee41a3df4aee4
+      session: b2ae21c836b28ceb731a8e20669c743e
       destination: {routing_key: recent-orders}
-    - id: 221249540
+    - id: 356515844
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 064beb383235a8f4660ee41a3df4aee4
+      session: b2ae21c836b28ceb731a8e20669c743e
       destination: {routing_key: recent-orders}
-    - id: 221249541
+    - id: 356515845
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 222298112
+    - id: 358612992
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 221249537
+    - id: 356515841
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 221249538
+    - id: 356515842
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 221249539
+    - id: 356515843
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 221249540
+    - id: 356515844
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 221249541
+    - id: 356515845
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 222298112
+    - id: 358612992
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -992,7 +1184,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 064beb383235a8f4660ee41a3df4aee4
+    - id: b2ae21c836b28ceb731a8e20669c743e
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -1041,7 +1233,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 231735296
+    - id: 367001600
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -1049,21 +1241,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413446611
-        last_failed_ms: 1799413446611
+        first_failed_ms: 1799415952791
+        last_failed_ms: 1799415952791
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413446611}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799415952791}
       destination: {routing_key: recent-failing}
-    - id: 234881024
+    - id: 371195904
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413446638
+        last_failed_ms: 1799415952971
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413446638}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799415952971}
       destination: {routing_key: recent-failing}
       error: 'ValueError: no such order'
 - method: Queues.GetQueue
@@ -1085,7 +1277,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 241172480
+    - id: 377487360
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -1117,7 +1309,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$5OUPfp0Amw7ZJ0lcOizTMQ$vR3AkIUcBBybM8kKMfYuFJeNzQThheVFtqO/922MvIQ
+      password_hash: $scrypt$ln=15,r=8,p=3$1BkV4QaUorrxPnCy+T+/6g$2M+9rwMdYn9SmNHz3xNREmcP9pZfvNgfJCWilTeA60Y
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1125,7 +1317,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$5OUPfp0Amw7ZJ0lcOizTMQ$vR3AkIUcBBybM8kKMfYuFJeNzQThheVFtqO/922MvIQ
+      password_hash: $scrypt$ln=15,r=8,p=3$1BkV4QaUorrxPnCy+T+/6g$2M+9rwMdYn9SmNHz3xNREmcP9pZfvNgfJCWilTeA60Y
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1164,7 +1356,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 260046848
+    - id: 396361728
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1173,9 +1365,9 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499849100
+      ready_at_ms: 1799502356740
       error: 'OSError: try later'
-    - id: 260046849
+    - id: 396361729
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1202,22 +1394,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 268435456
+    - id: 404750336
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799515133894
-      expires_at_ms: 1800191049152
-    - id: 272629760
+      ready_at_ms: 1799517855155
+      expires_at_ms: 1800193556780
+    - id: 408944640
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586249182
-    - id: 273678336
+      expires_at_ms: 1799588756807
+    - id: 409993216
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1225,36 +1417,38 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800191049195
-    - id: 274726912
+      expires_at_ms: 1800193556815
+    - id: 411041792
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672649205
-    - id: 275775488
+      ready_at_ms: 1799675156823
+    - id: 412090368
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191049217
-    - id: 276824064
+      expires_at_ms: 1800193556826
+    - id: 413138944
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191049226
+      expires_at_ms: 1800193556834
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 4
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 6
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1282,7 +1476,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 290455552
+    - id: 425721856
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -1306,18 +1500,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 289406976
+    - id: 423624704
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413449362
+        last_failed_ms: 1799415956912
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413449362}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799415956912}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 291504128
+    - id: 426770432
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -1341,7 +1535,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 294649856
+    - id: 428867584
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -1403,7 +1597,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 306184192
+    - id: 441450496
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1456,7 +1650,7 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 314572800
+    - id: 449839104
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -1504,7 +1698,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413451552
+        first_ms: 1799415958347
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1560,17 +1754,17 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 339738624
+    - id: 472907776
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
@@ -1595,12 +1789,12 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 344981504
+    - id: 479199232
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
-    - id: 346030080
+    - id: 480247808
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
@@ -1624,7 +1818,7 @@ reads:
   request: {name: recent-unique, page_size: 1000}
   answer:
     messages:
-    - id: 351272960
+    - id: 486539264
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -1659,27 +1853,203 @@ reads:
   request: {name: recent-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 356515840
+    - id: 490733568
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
       destination: {routing_key: recent-tenants}
       group: noisy
-    - id: 357564416
+    - id: 491782144
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
       destination: {routing_key: recent-tenants}
       group: quiet
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 516947968
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 552599552
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 551550976
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799415964837
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799415964837}
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799415966200
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 577765376
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 39f399b3-af70-4aea-9fde-a69e7d7330f1}
+  metadata: {username: old-worker, syb-token: 2228b67f-e8d6-4aa0-95b1-20c3574b3ab1}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 39f399b3-af70-4aea-9fde-a69e7d7330f1}
+  metadata: {username: old-worker, syb-token: 2228b67f-e8d6-4aa0-95b1-20c3574b3ab1}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1727,12 +2097,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 0ef69e97-3c0e-4c0a-b277-b9589555305d}
+  metadata: {username: old-ann, syb-token: b6225c9d-0eae-4fd7-a81f-608a564fff18}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 0ef69e97-3c0e-4c0a-b277-b9589555305d}
+  metadata: {username: old-ann, syb-token: b6225c9d-0eae-4fd7-a81f-608a564fff18}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -1816,14 +2186,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413421730
+      published_ms: 1799415930465
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413421738
+      published_ms: 1799415930472
       deliveries: 1
       offset: 3
     missed: 0
@@ -1854,6 +2224,65 @@ changes:
   answer:
     messages:
     - {data: of quiet}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: d6aa9842-599d-4af2-9bc0-93352705037a}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 49dbaacd-79e2-47b4-8141-20b5df516258}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 9a2513ec-2650-4777-9378-fc4261e62114}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 2a420761-5e07-4a5d-a1ad-882d5a351ccc}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: 47292c2a-1c95-4f46-94de-9322658fd339}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -1865,13 +2294,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\r0\0\x02"}
-  metadata: {username: recent-worker, syb-token: 719118ea-50ca-41c2-877a-9cd6f39e4e11}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x15@\0\x02"}
+  metadata: {username: recent-worker, syb-token: 0341c5c4-d7ce-44cb-abca-d4412dd013c3}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\r0\0\x03"}
-  metadata: {username: recent-worker, syb-token: 719118ea-50ca-41c2-877a-9cd6f39e4e11}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x15@\0\x03"}
+  metadata: {username: recent-worker, syb-token: 0341c5c4-d7ce-44cb-abca-d4412dd013c3}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1919,12 +2348,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 60a296e5-4bd4-4ecb-ac04-0741f55b60e4}
+  metadata: {username: recent-ann, syb-token: 50fab69f-2a42-483c-b004-20dc3dacb98c}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 60a296e5-4bd4-4ecb-ac04-0741f55b60e4}
+  metadata: {username: recent-ann, syb-token: 50fab69f-2a42-483c-b004-20dc3dacb98c}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2008,14 +2437,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413451591
+      published_ms: 1799415958372
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413451611
+      published_ms: 1799415958380
       deliveries: 1
       offset: 3
     missed: 0
@@ -2046,3 +2475,62 @@ changes:
   answer:
     messages:
     - {data: of quiet}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: c42daadb-9035-438c-97d0-e13d4a83d18d}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 0c0809e0-abc3-4e92-97b1-4139d0809593}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: 257c979f-e96e-4a14-894c-39918ff1d18f}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: f13fd7c9-33e8-463f-9d0b-0f8c5434d932}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 0311fcca-c22e-4460-9da7-f49db6d6b08e}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}

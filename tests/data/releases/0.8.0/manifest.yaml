@@ -2,26 +2,37 @@
 release: 0.8.0
 commit: 3cdee376
 state_version: 8
-written_ms: 1799413743884
+written_ms: 1799416122497
 members:
   1:
-    checkpoint_index: 212
-    last_index: 374
-    digest: e0743beee06d9a5198c33e3698998fe9e4d4d227fca667e4634cafbc49ef9940
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 357
+    last_index: 669
+    digest: a2e0c0a56ec6d6e083249e02fef1af6b4876ab099e7220095171ea96e6cdc293
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   2:
-    checkpoint_index: 209
-    last_index: 374
-    digest: e0743beee06d9a5198c33e3698998fe9e4d4d227fca667e4634cafbc49ef9940
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 357
+    last_index: 669
+    digest: a2e0c0a56ec6d6e083249e02fef1af6b4876ab099e7220095171ea96e6cdc293
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
   3:
-    checkpoint_index: 211
-    last_index: 374
-    digest: e0743beee06d9a5198c33e3698998fe9e4d4d227fca667e4634cafbc49ef9940
-    files: [cold-0000000001-0000000007-0000000002, log-0000000009, log-0000000010, log-0000000011]
+    checkpoint_index: 358
+    last_index: 669
+    digest: a2e0c0a56ec6d6e083249e02fef1af6b4876ab099e7220095171ea96e6cdc293
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014]
+restored:
+  logged:
+    checkpoint_index: 672
+    last_index: 676
+    digest: 98a9c303cee95704244d3d1ff5b5e254f0f7e6df35999f3f693ef09335728c40
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000008-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
+  checkpointed:
+    checkpoint_index: 737
+    last_index: 741
+    digest: efd39832f3aa45cb5808ffbdda150dcfc07bd6919db166a03c09395f9416cd9f
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000013-0000000004, cold-0000000014-0000000019-0000000006, log-0000000020, log-0000000021]
 backups:
-  plain: [20270108T130811Z-377]
-  encrypted: [20270108T130819Z-382]
+  plain: [20270108T134819Z-672]
+  encrypted: [20270108T134821Z-676]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -65,19 +76,19 @@ reads:
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: f944d5fdbb54e11f655aab1dc80baa9d
+      session: c02718133434dfdfab341439814f0ebf
       destination: {routing_key: old-orders}
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: f944d5fdbb54e11f655aab1dc80baa9d
+      session: c02718133434dfdfab341439814f0ebf
       destination: {routing_key: old-orders}
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: f944d5fdbb54e11f655aab1dc80baa9d
+      session: c02718133434dfdfab341439814f0ebf
       destination: {routing_key: old-orders}
     - id: 10485765
       state: MESSAGE_STATE_READY
@@ -126,7 +137,7 @@ reads:
   request: {username: old-worker}
   answer:
     sessions:
-    - id: f944d5fdbb54e11f655aab1dc80baa9d
+    - id: c02718133434dfdfab341439814f0ebf
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -183,10 +194,10 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413578771
-        last_failed_ms: 1799413578771
+        first_failed_ms: 1799416033268
+        last_failed_ms: 1799416033268
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413578771}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799416033268}
       destination: {routing_key: old-failing}
     - id: 23068672
       state: MESSAGE_STATE_READY
@@ -195,9 +206,9 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413578896
+        last_failed_ms: 1799416033294
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413578896}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799416033294}
       destination: {routing_key: old-failing}
       error: 'ValueError: no such order'
 - method: Queues.GetQueue
@@ -251,7 +262,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$o+HlRSW4qBvZL1WvRoLjFQ$FfqGaudxmJuqK1HlCLGw1Mdgpk1VQOVirmvs2JVi8jY
+      password_hash: $scrypt$ln=15,r=8,p=3$PG+kerRcQPFigAhUH6umiA$4hvRV9eOah2eiBemQ/f0rU3kcH9Lzx9uUUOv696QUlE
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -259,7 +270,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$o+HlRSW4qBvZL1WvRoLjFQ$FfqGaudxmJuqK1HlCLGw1Mdgpk1VQOVirmvs2JVi8jY
+      password_hash: $scrypt$ln=15,r=8,p=3$PG+kerRcQPFigAhUH6umiA$4hvRV9eOah2eiBemQ/f0rU3kcH9Lzx9uUUOv696QUlE
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -307,7 +318,7 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499986694
+      ready_at_ms: 1799502436372
       error: 'OSError: try later'
     - id: 45088769
       state: MESSAGE_STATE_READY
@@ -350,15 +361,15 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799501240321
-      expires_at_ms: 1800191186794
+      ready_at_ms: 1799503689906
+      expires_at_ms: 1800193636412
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799586386889
+      expires_at_ms: 1799588836446
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -367,37 +378,39 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800191186924
+      expires_at_ms: 1800193636453
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672786951
+      ready_at_ms: 1799675236459
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191186964
+      expires_at_ms: 1800193636470
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800191186991
+      expires_at_ms: 1800193636477
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.old-x-delayed}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -456,9 +469,9 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413587363
+        last_failed_ms: 1799416036551
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413587363}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799416036551}
       destination: {exchange: old-topic, routing_key: eu.dropped}
     - id: 70254592
       state: MESSAGE_STATE_READY
@@ -566,18 +579,18 @@ reads:
     - name: /
       is_default: true
       limits: {}
-      queues: 46
-      bytes: 11650
+      queues: 70
+      bytes: 11957
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -674,7 +687,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413591195
+        first_ms: 1799416038080
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -730,17 +743,17 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: old-paused, page_size: 1000}
   answer:
     messages:
-    - id: 120586240
+    - id: 117440512
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
@@ -765,12 +778,12 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 124780544
+    - id: 121634816
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
-    - id: 125829120
+    - id: 122683392
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
@@ -794,7 +807,7 @@ reads:
   request: {name: old-unique, page_size: 1000}
   answer:
     messages:
-    - id: 131072000
+    - id: 128974848
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -829,13 +842,13 @@ reads:
   request: {name: old-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 136314880
+    - id: 133169152
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
       destination: {routing_key: old-tenants}
       group: noisy
-    - id: 137363456
+    - id: 134217728
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -845,8 +858,8 @@ reads:
   request: {name: old-periodic}
   answer:
     schedules:
-    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799413591123, next_run_at_ms: 1799499992123, runs: 1}
-    - {queue: old-periodic, name: paused, last_run_at_ms: 1799413591123, next_run_at_ms: 1799499992123, runs: 1, paused: true}
+    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799416037287, next_run_at_ms: 1799502438287, runs: 1}
+    - {queue: old-periodic, name: paused, last_run_at_ms: 1799416037287, next_run_at_ms: 1799502438287, runs: 1, paused: true}
     total: 2
 - method: Queues.GetQueue
   request: {name: old-periodic}
@@ -867,19 +880,19 @@ reads:
   request: {name: old-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 139460608
+    - id: 136314880
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413591123', x-sybline-next: '1799499992123', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416037287', x-sybline-next: '1799502438287', x-sybline-schedule: nightly}
       destination: {routing_key: old-periodic}
-    - id: 141557760
+    - id: 137363456
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413591123', x-sybline-next: '1799499992123', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416037287', x-sybline-next: '1799502438287', x-sybline-schedule: paused}
       destination: {routing_key: old-periodic}
 - method: Queues.GetQueue
   request: {name: amq.delayed.old-x-delayed}
@@ -900,12 +913,12 @@ reads:
   request: {name: amq.delayed.old-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 144703488
+    - id: 141557760
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: old-x-delayed, routing_key: later}
-      ready_at_ms: 1799499992243
+      ready_at_ms: 1799502438305
 - method: Queues.GetQueue
   request: {name: old-jobs}
   answer:
@@ -953,7 +966,7 @@ reads:
   request: {name: old-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 150994944
+    - id: 144703488
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -963,13 +976,243 @@ reads:
         queue: old-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413592512
-        last_failed_ms: 1799413592512
+        first_failed_ms: 1799416038350
+        last_failed_ms: 1799416038350
         deaths:
-        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799413592512}
+        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799416038350}
       destination: {routing_key: old-jobs}
       job: shop.charge
       job_id: job-1
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 173015040
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 208666624
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 207618048
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799416043772
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799416043772}
+      destination: {routing_key: old-predating}
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416044468
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 231735296
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+- method: Queues.GetQueue
+  request: {name: old-changed-jobs}
+  answer:
+    queue:
+      name: old-changed-jobs
+      routing_keys: [old-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: old-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 250609664
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799588844859
+    - id: 252706816
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799588844872
+    - id: 251658240
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+    - id: 256901120
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: old-changed-jobs}
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -989,32 +1232,32 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 157286400
+    - id: 308281344
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 165675008
+    - id: 316669952
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
-    - id: 174063616
+    - id: 325058560
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 182452224
+    - id: 333447168
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 190840832
+    - id: 341835776
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
-    - id: 199229440
+    - id: 350224384
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
@@ -1051,69 +1294,69 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 236978177
+    - id: 387973121
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 236978178
+    - id: 387973122
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: bcd6f181ba2aa729885e717e21a49ae1
+      session: 082cb8c215f0cb44494b2f28a9124a17
       destination: {routing_key: recent-orders}
-    - id: 236978179
+    - id: 387973123
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: bcd6f181ba2aa729885e717e21a49ae1
+      session: 082cb8c215f0cb44494b2f28a9124a17
       destination: {routing_key: recent-orders}
-    - id: 236978180
+    - id: 387973124
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: bcd6f181ba2aa729885e717e21a49ae1
+      session: 082cb8c215f0cb44494b2f28a9124a17
       destination: {routing_key: recent-orders}
-    - id: 236978181
+    - id: 387973125
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 238026752
+    - id: 390070272
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
   restored:
     messages:
-    - id: 236978177
+    - id: 387973121
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
       failures: 1
       destination: {routing_key: recent-orders}
-    - id: 236978178
+    - id: 387973122
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 236978179
+    - id: 387973123
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 236978180
+    - id: 387973124
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 236978181
+    - id: 387973125
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
-    - id: 238026752
+    - id: 390070272
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
@@ -1122,7 +1365,7 @@ reads:
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: bcd6f181ba2aa729885e717e21a49ae1
+    - id: 082cb8c215f0cb44494b2f28a9124a17
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -1171,7 +1414,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 247463936
+    - id: 398458880
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -1179,21 +1422,21 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413626340
-        last_failed_ms: 1799413626340
+        first_failed_ms: 1799416062418
+        last_failed_ms: 1799416062418
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413626340}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799416062418}
       destination: {routing_key: recent-failing}
-    - id: 251658240
+    - id: 402653184
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413626400
+        last_failed_ms: 1799416062449
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413626400}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799416062449}
       destination: {routing_key: recent-failing}
       error: 'ValueError: no such order'
 - method: Queues.GetQueue
@@ -1215,7 +1458,7 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 257949696
+    - id: 407896064
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
@@ -1247,7 +1490,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$WQhGbKRyrOoIcmYAlEJTTg$PbaFpXAnDtzb6hXQO8zLI50WbWyHlV2ozOUilp6HK/M
+      password_hash: $scrypt$ln=15,r=8,p=3$IHNJtMQ22cWA2xqoR8Ykvw$HyROpnMZgtQv5JWgMHtrbVVi23rBkqTSXwJrd4dvki0
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1255,7 +1498,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$WQhGbKRyrOoIcmYAlEJTTg$PbaFpXAnDtzb6hXQO8zLI50WbWyHlV2ozOUilp6HK/M
+      password_hash: $scrypt$ln=15,r=8,p=3$IHNJtMQ22cWA2xqoR8Ykvw$HyROpnMZgtQv5JWgMHtrbVVi23rBkqTSXwJrd4dvki0
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1294,7 +1537,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 276824064
+    - id: 427819008
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1303,9 +1546,9 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799500034914
+      ready_at_ms: 1799502465652
       error: 'OSError: try later'
-    - id: 276824065
+    - id: 427819009
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1332,22 +1575,22 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 285212672
+    - id: 435159040
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799510560923
-      expires_at_ms: 1800191235075
-    - id: 289406976
+      ready_at_ms: 1799511498499
+      expires_at_ms: 1800193665687
+    - id: 440401920
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799586435186
-    - id: 290455552
+      expires_at_ms: 1799588865730
+    - id: 441450496
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1355,37 +1598,39 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800191235210
-    - id: 291504128
+      expires_at_ms: 1800193665735
+    - id: 442499072
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672835239
-    - id: 292552704
+      ready_at_ms: 1799675265744
+    - id: 443547648
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191235281
-    - id: 293601280
+      expires_at_ms: 1800193665756
+    - id: 444596224
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800191235306
+      expires_at_ms: 1800193665766
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.recent-x-delayed}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1413,7 +1658,7 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 308281344
+    - id: 457179136
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
@@ -1437,18 +1682,18 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 307232768
+    - id: 455081984
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413635630
+        last_failed_ms: 1799416065887
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413635630}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799416065887}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
-    - id: 309329920
+    - id: 458227712
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
@@ -1472,7 +1717,7 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 311427072
+    - id: 460324864
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
@@ -1534,7 +1779,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 324009984
+    - id: 472907776
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1587,7 +1832,7 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 333447168
+    - id: 482344960
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
@@ -1635,7 +1880,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413640398
+        first_ms: 1799416067156
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1691,17 +1936,17 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 359661568
+    - id: 506462208
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
@@ -1726,12 +1971,12 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 364904448
+    - id: 511705088
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
-    - id: 365953024
+    - id: 513802240
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
@@ -1755,7 +2000,7 @@ reads:
   request: {name: recent-unique, page_size: 1000}
   answer:
     messages:
-    - id: 371195904
+    - id: 519045120
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -1790,13 +2035,13 @@ reads:
   request: {name: recent-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 376438784
+    - id: 523239424
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
       destination: {routing_key: recent-tenants}
       group: noisy
-    - id: 377487360
+    - id: 525336576
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -1806,8 +2051,8 @@ reads:
   request: {name: recent-periodic}
   answer:
     schedules:
-    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799413640103, next_run_at_ms: 1799500041103, runs: 1}
-    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799413640103, next_run_at_ms: 1799500041103, runs: 1, paused: true}
+    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799416066468, next_run_at_ms: 1799502467468, runs: 1}
+    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799416066468, next_run_at_ms: 1799502467468, runs: 1, paused: true}
     total: 2
 - method: Queues.GetQueue
   request: {name: recent-periodic}
@@ -1828,19 +2073,19 @@ reads:
   request: {name: recent-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 380633088
+    - id: 528482304
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413640103', x-sybline-next: '1799500041103', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416066468', x-sybline-next: '1799502467468', x-sybline-schedule: nightly}
       destination: {routing_key: recent-periodic}
-    - id: 381681664
+    - id: 529530880
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413640103', x-sybline-next: '1799500041103', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416066468', x-sybline-next: '1799502467468', x-sybline-schedule: paused}
       destination: {routing_key: recent-periodic}
 - method: Queues.GetQueue
   request: {name: amq.delayed.recent-x-delayed}
@@ -1861,12 +2106,12 @@ reads:
   request: {name: amq.delayed.recent-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 384827392
+    - id: 532676608
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: recent-x-delayed, routing_key: later}
-      ready_at_ms: 1799500041226
+      ready_at_ms: 1799502467496
 - method: Queues.GetQueue
   request: {name: recent-jobs}
   answer:
@@ -1914,7 +2159,7 @@ reads:
   request: {name: recent-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 390070272
+    - id: 537919488
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -1924,22 +2169,251 @@ reads:
         queue: recent-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413641386
-        last_failed_ms: 1799413641386
+        first_failed_ms: 1799416067577
+        last_failed_ms: 1799416067577
         deaths:
-        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799413641386}
+        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799416067577}
       destination: {routing_key: recent-jobs}
       job: shop.charge
       job_id: job-1
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 565182464
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 600834048
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 599785472
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799416073326
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799416073326}
+      destination: {routing_key: recent-predating}
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416074362
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 625999872
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+- method: Queues.GetQueue
+  request: {name: recent-changed-jobs}
+  answer:
+    queue:
+      name: recent-changed-jobs
+      routing_keys: [recent-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: recent-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 645922816
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799588874561
+    - id: 648019968
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799588874585
+    - id: 646971392
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+    - id: 652214272
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: recent-changed-jobs}
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: 47af9ec5-078b-418f-9081-026118cd313f}
+  metadata: {username: old-worker, syb-token: 6a31dd3c-6329-49a1-aa2a-f3008dcc3e83}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: 47af9ec5-078b-418f-9081-026118cd313f}
+  metadata: {username: old-worker, syb-token: 6a31dd3c-6329-49a1-aa2a-f3008dcc3e83}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -1987,12 +2461,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 248b995b-3e91-4d08-81b4-a68d71371b39}
+  metadata: {username: old-ann, syb-token: 899927cc-1ca9-4af9-9b61-f269a5de6635}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 248b995b-3e91-4d08-81b4-a68d71371b39}
+  metadata: {username: old-ann, syb-token: 899927cc-1ca9-4af9-9b61-f269a5de6635}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2076,14 +2550,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413591280
+      published_ms: 1799416038096
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413591303
+      published_ms: 1799416038100
       deliveries: 1
       offset: 3
     missed: 0
@@ -2119,7 +2593,7 @@ changes:
     routing_key: old-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413591123', x-sybline-next: '1799499992123'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416037287', x-sybline-next: '1799502438287'}
   answer:
     duplicate_in: [old-periodic]
 - method: GetMessages
@@ -2128,6 +2602,89 @@ changes:
     messages:
     - {data: nightly}
     - {data: paused}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: bfdfa7bf-06fc-44f6-8b42-d3c6e56182e1}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 91dcb532-1e13-4748-accb-97c976898e8c}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 99c2dcaf-f839-4d10-9857-289e8ca9ea45}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 81e0cb9c-dffa-4a8c-8945-22bdcfbb8339}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: 193f16c0-2c3d-45f0-aacf-48565fed78ac}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: GetMessages
+  request: {queueName: old-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -2139,13 +2696,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0E \0\x02"}
-  metadata: {username: recent-worker, syb-token: 23cae6c7-34d0-4c72-bd06-5ecf3918738b}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x17 \0\x02"}
+  metadata: {username: recent-worker, syb-token: 56e1cb91-2411-4584-a424-7533b7050015}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0E \0\x03"}
-  metadata: {username: recent-worker, syb-token: 23cae6c7-34d0-4c72-bd06-5ecf3918738b}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x17 \0\x03"}
+  metadata: {username: recent-worker, syb-token: 56e1cb91-2411-4584-a424-7533b7050015}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2193,12 +2750,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: 08f4454f-c175-4e2c-8911-2559eded9298}
+  metadata: {username: recent-ann, syb-token: 714e4b4f-1ba6-44bc-8b8c-6c86903a2815}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: 08f4454f-c175-4e2c-8911-2559eded9298}
+  metadata: {username: recent-ann, syb-token: 714e4b4f-1ba6-44bc-8b8c-6c86903a2815}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2282,14 +2839,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413640453
+      published_ms: 1799416067176
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413640464
+      published_ms: 1799416067181
       deliveries: 1
       offset: 3
     missed: 0
@@ -2325,7 +2882,7 @@ changes:
     routing_key: recent-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413640103', x-sybline-next: '1799500041103'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416066468', x-sybline-next: '1799502467468'}
   answer:
     duplicate_in: [recent-periodic]
 - method: GetMessages
@@ -2334,3 +2891,86 @@ changes:
     messages:
     - {data: nightly}
     - {data: paused}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 5af8c6d6-bc5d-4759-8185-50e05b7f7cbf}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 29ffe873-27df-4afe-a2ed-7a0297404f75}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: fed0a173-a895-46c4-a3a5-03a022afe5a6}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: 27b45d70-8ca4-4e1d-ae4f-f140a26319a5}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 4ebfa684-23fb-474f-a11a-7a62fcb77350}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: GetMessages
+  request: {queueName: recent-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}

@@ -2,26 +2,38 @@
 release: 0.9.0
 commit: 3406f906
 state_version: 9
-written_ms: 1799413239305
+written_ms: 1799416220451
 members:
   1:
-    checkpoint_index: 233
-    last_index: 415
-    digest: 86a8ba156189f270743b34d570ad86e43641064e87cd24c40b55bafc07eedef1
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000010, log-0000000011, log-0000000012]
+    checkpoint_index: 410
+    last_index: 767
+    digest: 3a38c3b6e65fc9add73535aa6ee9adf626fe82771971bebe0247b1a18dba6c09
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
   2:
-    checkpoint_index: 233
-    last_index: 415
-    digest: 86a8ba156189f270743b34d570ad86e43641064e87cd24c40b55bafc07eedef1
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000010, log-0000000011, log-0000000012]
+    checkpoint_index: 410
+    last_index: 767
+    digest: 3a38c3b6e65fc9add73535aa6ee9adf626fe82771971bebe0247b1a18dba6c09
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
   3:
-    checkpoint_index: 233
-    last_index: 415
-    digest: 86a8ba156189f270743b34d570ad86e43641064e87cd24c40b55bafc07eedef1
-    files: [cold-0000000001-0000000002-0000000002, cold-0000000003-0000000007-0000000003, log-0000000010, log-0000000011, log-0000000012]
+    checkpoint_index: 415
+    last_index: 767
+    digest: 3a38c3b6e65fc9add73535aa6ee9adf626fe82771971bebe0247b1a18dba6c09
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000003, log-0000000011, log-0000000012, log-0000000013, log-0000000014, log-0000000015]
+restored:
+  logged:
+    checkpoint_index: 772
+    last_index: 776
+    digest: fd25a3e357d4c6ae3c2881ecf0e396278d5bcf8f498abc34e72d917b3147af50
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000009-0000000003, log-0000000012, log-0000000013, log-0000000014, log-0000000015, log-0000000016]
+  checkpointed:
+    checkpoint_index: 834
+    last_index: 840
+    digest: d64225b931afbd8068cc03d55fdbaba51cacc54f253c8135276a1d886af960b9
+    files: [cold-0000000001-0000000003-0000000002, cold-0000000004-0000000012-0000000004, cold-0000000013-0000000014-0000000005, cold-0000000015-0000000015-0000000006,
+      log-0000000016, log-0000000017, log-0000000018, log-0000000019, log-0000000020, log-0000000021, log-0000000022]
 backups:
-  plain: [20270108T130012Z-418]
-  encrypted: [20270108T130015Z-422]
+  plain: [20270108T134959Z-772]
+  encrypted: [20270108T135000Z-776]
 reads:
 - method: Queues.GetQueue
   request: {name: old-orders}
@@ -63,34 +75,34 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485762
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: f533c589b0d5ae66456f94c0602b26dd
+      session: ec0e26a5dbe12a1c9cf64331b269900d
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485763
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: f533c589b0d5ae66456f94c0602b26dd
+      session: ec0e26a5dbe12a1c9cf64331b269900d
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485764
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: f533c589b0d5ae66456f94c0602b26dd
+      session: ec0e26a5dbe12a1c9cf64331b269900d
       destination: {routing_key: old-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -98,7 +110,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -106,7 +118,7 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
   restored:
     messages:
     - id: 10485761
@@ -117,7 +129,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485762
       state: MESSAGE_STATE_READY
       body: order 2
@@ -125,7 +137,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485763
       state: MESSAGE_STATE_READY
       body: order 3
@@ -133,7 +145,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485764
       state: MESSAGE_STATE_READY
       body: order 4
@@ -141,7 +153,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 10485765
       state: MESSAGE_STATE_READY
       body: order 5
@@ -149,7 +161,7 @@ reads:
       destination: {routing_key: old-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
     - id: 11534336
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
@@ -157,12 +169,12 @@ reads:
       destination: {routing_key: old-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413132992
+      at_ms: 1799416134992
 - method: Accounts.ListSessions
   request: {username: old-worker}
   answer:
     sessions:
-    - id: f533c589b0d5ae66456f94c0602b26dd
+    - id: ec0e26a5dbe12a1c9cf64331b269900d
       username: old-worker
       held:
       - {queue: old-orders, messages: 3, vhost: /}
@@ -219,14 +231,14 @@ reads:
         queue: old-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413135948
-        last_failed_ms: 1799413135948
+        first_failed_ms: 1799416136220
+        last_failed_ms: 1799416136220
         deaths:
-        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799413135948}
+        - {queue: old-failing, reason: delivery_limit, count: 1, at_ms: 1799416136220}
       destination: {routing_key: old-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413135948
+      at_ms: 1799416136220
     - id: 23068672
       state: MESSAGE_STATE_READY
       body: rejected
@@ -234,14 +246,14 @@ reads:
       dead_letter:
         queue: old-failing
         reason: discarded
-        last_failed_ms: 1799413135994
+        last_failed_ms: 1799416136235
         deaths:
-        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799413135994}
+        - {queue: old-failing, reason: discarded, count: 1, at_ms: 1799416136235}
       destination: {routing_key: old-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413135994
+      at_ms: 1799416136235
 - method: Queues.GetQueue
   request: {name: old-once}
   answer:
@@ -268,7 +280,7 @@ reads:
       destination: {routing_key: old-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413135992
+      at_ms: 1799416135992
 - method: Queues.GetQueue
   request: {name: old-allowed}
   answer:
@@ -296,7 +308,7 @@ reads:
     - name: old-ann
       roles: [old-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$OCOJkMVIxR1b9ydb89Fl0w$AYinCgiu3Md1puNfHmrmtpPbuuMCawdYo8NVGzlxzpU
+      password_hash: $scrypt$ln=15,r=8,p=3$lUv3pIIbw/y68O0COaqZlw$My3IZHGTTFwRTlJrOmV4D4qc60keoZEV3lfmLJoeB2g
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -304,7 +316,7 @@ reads:
     users:
     - name: old-ann
       roles: [old-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$OCOJkMVIxR1b9ydb89Fl0w$AYinCgiu3Md1puNfHmrmtpPbuuMCawdYo8NVGzlxzpU
+      password_hash: $scrypt$ln=15,r=8,p=3$lUv3pIIbw/y68O0COaqZlw$My3IZHGTTFwRTlJrOmV4D4qc60keoZEV3lfmLJoeB2g
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -352,11 +364,11 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: old-framed}
-      ready_at_ms: 1799499541080
+      ready_at_ms: 1799502538571
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 45088769
       state: MESSAGE_STATE_READY
       body: with headers
@@ -367,7 +379,7 @@ reads:
       destination: {routing_key: old-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
 - method: Admin.ListSettings
   answer:
     settings:
@@ -401,21 +413,21 @@ reads:
       size: 12
       failures: 1
       destination: {routing_key: old-features}
-      ready_at_ms: 1799500794650
-      expires_at_ms: 1800190741133
+      ready_at_ms: 1799503792095
+      expires_at_ms: 1800193738612
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 55574528
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: old-features}
       priority: 1
-      expires_at_ms: 1799585941205
+      expires_at_ms: 1799588938637
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 56623104
       state: MESSAGE_STATE_READY
       body: high
@@ -424,49 +436,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: old-features}
       priority: 4
-      expires_at_ms: 1800190741225
+      expires_at_ms: 1800193738640
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 57671680
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: old-features}
-      ready_at_ms: 1799672341244
+      ready_at_ms: 1799675338645
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 58720256
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190741267
+      expires_at_ms: 1800193738653
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
     - id: 59768832
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: old-features}
       group: bakery
-      expires_at_ms: 1800190741278
+      expires_at_ms: 1800193738659
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
 - method: Exchanges.ListExchanges
   request: {prefix: old}
   answer:
     exchanges:
     - {name: old-topic, kind: EXCHANGE_KIND_TOPIC, alternate: old-unrouted, bindings: 2, effective_alternate: old-unrouted}
     - {name: old-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: old-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: old-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.old-x-delayed}
     - {name: old-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: old-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: old-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: old-topic}
   answer:
@@ -501,7 +515,7 @@ reads:
       destination: {exchange: old-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
 - method: Queues.GetQueue
   request: {name: old-routed-dead}
   answer:
@@ -528,13 +542,13 @@ reads:
       dead_letter:
         queue: old-routed
         reason: overflow
-        last_failed_ms: 1799413141508
+        last_failed_ms: 1799416138723
         deaths:
-        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799413141508}
+        - {queue: old-routed, reason: overflow, count: 1, at_ms: 1799416138723}
       destination: {exchange: old-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413141508
+      at_ms: 1799416138723
     - id: 70254592
       state: MESSAGE_STATE_READY
       body: sent to asia
@@ -542,7 +556,7 @@ reads:
       destination: {exchange: old-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
 - method: Queues.GetQueue
   request: {name: old-parking}
   answer:
@@ -569,7 +583,7 @@ reads:
       destination: {routing_key: old-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799413140992
+      at_ms: 1799416137992
 - method: Queues.GetQueue
   request: {name: old-owned}
   answer:
@@ -643,25 +657,25 @@ reads:
       destination: {routing_key: old-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413141992
+      at_ms: 1799416138992
 - method: Vhosts.ListVhosts
   answer:
     vhosts:
     - name: /
       is_default: true
       limits: {}
-      queues: 48
-      bytes: 11650
+      queues: 78
+      bytes: 12001
     - name: old-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
     - name: recent-tenant
       description: a tenant
       tags: [eu]
-      limits: {max_queues: 9}
+      limits: {max_queues: 9, max_share: 50}
       queues: 1
       bytes: 11
 - method: Vhosts.ListPolicies
@@ -717,7 +731,7 @@ reads:
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413142992
+      at_ms: 1799416138992
 - method: Exchanges.ListBindings
   request: {queue: old-matched}
   answer:
@@ -761,7 +775,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413144582
+        first_ms: 1799416139847
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -774,7 +788,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: old-events}
-      at_ms: 1799413144582
+      at_ms: 1799416139847
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -782,7 +796,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: old-events}
-      at_ms: 1799413144596
+      at_ms: 1799416139851
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -790,7 +804,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: old-events}
-      at_ms: 1799413144602
+      at_ms: 1799416139856
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -798,7 +812,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: old-events}
-      at_ms: 1799413144615
+      at_ms: 1799416139864
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -806,7 +820,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: old-events}
-      at_ms: 1799413144627
+      at_ms: 1799416139868
 - method: Queues.ListReaders
   request: {name: old-events}
   answer:
@@ -822,24 +836,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: old-paused, page_size: 1000}
   answer:
     messages:
-    - id: 118489088
+    - id: 117440512
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: old-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
+      at_ms: 1799416138992
 - method: Queues.GetQueue
   request: {name: old-limited}
   answer:
@@ -860,22 +874,22 @@ reads:
   request: {name: old-limited, page_size: 1000}
   answer:
     messages:
-    - id: 123731968
+    - id: 122683392
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
-    - id: 124780544
+      at_ms: 1799416138992
+    - id: 123731968
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: old-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
+      at_ms: 1799416138992
 - method: Queues.GetQueue
   request: {name: old-unique}
   answer:
@@ -895,7 +909,7 @@ reads:
   request: {name: old-unique, page_size: 1000}
   answer:
     messages:
-    - id: 131072000
+    - id: 130023424
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -904,7 +918,7 @@ reads:
       destination: {routing_key: old-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
+      at_ms: 1799416138992
 - method: Queues.ListGroupExceptions
   request: {name: old-tenants}
   answer:
@@ -933,7 +947,7 @@ reads:
   request: {name: old-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 135266304
+    - id: 134217728
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -941,8 +955,8 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
-    - id: 136314880
+      at_ms: 1799416138992
+    - id: 135266304
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -950,13 +964,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
+      at_ms: 1799416138992
 - method: Queues.ListSchedules
   request: {name: old-periodic}
   answer:
     schedules:
-    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799413143920, next_run_at_ms: 1799499544920, runs: 1, status: on_time}
-    - {queue: old-periodic, name: paused, last_run_at_ms: 1799413143920, next_run_at_ms: 1799499544920, runs: 1, paused: true, status: paused}
+    - {queue: old-periodic, name: nightly, last_run_at_ms: 1799416139014, next_run_at_ms: 1799502540014, runs: 1, status: on_time}
+    - {queue: old-periodic, name: paused, last_run_at_ms: 1799416139014, next_run_at_ms: 1799502540014, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: old-periodic}
@@ -982,21 +996,21 @@ reads:
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413143920', x-sybline-next: '1799499544920', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416139014', x-sybline-next: '1799502540014', x-sybline-schedule: nightly}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
-    - id: 140509184
+      at_ms: 1799416139992
+    - id: 139460608
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413143920', x-sybline-next: '1799499544920', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416139014', x-sybline-next: '1799502540014', x-sybline-schedule: paused}
       destination: {routing_key: old-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413143992
+      at_ms: 1799416139992
 - method: Queues.GetQueue
   request: {name: amq.delayed.old-x-delayed}
   answer:
@@ -1021,10 +1035,10 @@ reads:
       body: routed when it is due
       size: 21
       destination: {exchange: old-x-delayed, routing_key: later}
-      ready_at_ms: 1799499545009
+      ready_at_ms: 1799502540027
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413144992
+      at_ms: 1799416139992
 - method: Queues.GetQueue
   request: {name: old-jobs}
   answer:
@@ -1041,8 +1055,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -1072,7 +1086,7 @@ reads:
   request: {name: old-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 148897792
+    - id: 147849216
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -1082,27 +1096,325 @@ reads:
         queue: old-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413145157
-        last_failed_ms: 1799413145157
+        first_failed_ms: 1799416140068
+        last_failed_ms: 1799416140068
         deaths:
-        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799413145157}
+        - {queue: old-jobs, reason: delivery_limit, count: 1, at_ms: 1799416140068}
       destination: {routing_key: old-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413145157
+      at_ms: 1799416140068
 - method: Queues.FindJobRuns
   request: {name: old-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413148197, started_at_ms: 1799413148221, ended_at_ms: 1799413148239}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799413146171, started_at_ms: 1799413146203,
-      ended_at_ms: 1799413146214}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413145230, started_at_ms: 1799413145261, ended_at_ms: 1799413145283}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416144086, started_at_ms: 1799416144102, ended_at_ms: 1799416144114}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416142172, started_at_ms: 1799416142184,
+      ended_at_ms: 1799416142185}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416140082, started_at_ms: 1799416140090, ended_at_ms: 1799416140105}
     enabled: true
-    since_ms: 1799413145207
+    since_ms: 1799416140076
+- method: Queues.GetQueue
+  request: {name: old-repaired}
+  answer:
+    queue:
+      name: old-repaired
+      routing_keys: [old-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: old-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: old-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 199229440
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: old-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416148992
+- method: Exchanges.ListBindings
+  request: {queue: old-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: old-released}
+  answer:
+    users:
+    - name: old-released
+      roles: [user.old-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: old-predating}
+  answer:
+    queue:
+      name: old-predating
+      routing_keys: [old-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: old-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: old-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 234881024
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: old-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416149992
+- method: Queues.GetQueue
+  request: {name: old-predating-dead}
+  answer:
+    queue:
+      name: old-predating-dead
+      routing_keys: [old-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 232783872
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: old-predating
+        reason: discarded
+        last_failed_ms: 1799416150270
+        deaths:
+        - {queue: old-predating, reason: discarded, count: 1, at_ms: 1799416150270}
+      destination: {routing_key: old-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416150270
+- {method: Vhosts.ListPolicies}
+- method: Queues.GetQueue
+  request: {name: old-by-token}
+  answer:
+    queue:
+      name: old-by-token
+      routing_keys: [old-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: old-trimmed}
+  answer:
+    queue:
+      name: old-trimmed
+      routing_keys: [old-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 23, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416150966
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: old-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      at_ms: 1799416150966
+- method: Queues.ListReaders
+  request: {name: old-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: old-replayed}
+  answer:
+    queue:
+      name: old-replayed
+      routing_keys: [old-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 23}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 258998272
+      state: MESSAGE_STATE_READY
+      body: an event of old-trimmed
+      size: 23
+      destination: {routing_key: old-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416150992
+- method: Queues.GetQueue
+  request: {name: old-changed-jobs}
+  answer:
+    queue:
+      name: old-changed-jobs
+      routing_keys: [old-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: old-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 276824064
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799588951075
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416150992
+    - id: 279969792
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      ready_at_ms: 1799848151113
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416150992
+    - id: 278921216
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416150992
+    - id: 285212672
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: old-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416150992
+- method: Queues.GetQueue
+  request: {name: old-suspected}
+  answer:
+    queue:
+      name: old-suspected
+      routing_keys: [old-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: old-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: old-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 289406976
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416150992
+    - id: 290455552
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: old-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416150992
+- method: Queues.ListSchedules
+  request: {name: old-claimed}
+  answer:
+    schedules:
+    - {queue: old-claimed, name: missed, next_run_at_ms: 1799502551250, gaps: 1, status: missed, missed_at_ms: 1799416150250, job: shop.report}
+    - {queue: old-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
 - method: Queues.GetQueue
   request: {name: old-bulk}
   answer:
@@ -1122,54 +1434,54 @@ reads:
   request: {name: old-bulk, page_size: 1000}
   answer:
     messages:
-    - id: 178257920
+    - id: 363855872
       state: MESSAGE_STATE_READY
       body: bulk 0, bulk 0, bulk 0, ... sha256 92c3fea38be73fe3
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413149992
-    - id: 186646528
+      at_ms: 1799416151992
+    - id: 372244480
       state: MESSAGE_STATE_READY
       body: bulk 8, bulk 8, bulk 8, ... sha256 c64ffc84da57dbb2
       size: 1600
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413149992
-    - id: 195035136
+      at_ms: 1799416151992
+    - id: 380633088
       state: MESSAGE_STATE_READY
       body: bulk 16, bulk 16, bulk 1... sha256 b5c9cec9b94050b2
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413149992
-    - id: 203423744
+      at_ms: 1799416151992
+    - id: 389021696
       state: MESSAGE_STATE_READY
       body: bulk 24, bulk 24, bulk 2... sha256 f5723fe8b434acfa
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413149992
-    - id: 211812352
+      at_ms: 1799416151992
+    - id: 397410304
       state: MESSAGE_STATE_READY
       body: bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413150992
-    - id: 220200960
+      at_ms: 1799416151992
+    - id: 405798912
       state: MESSAGE_STATE_READY
       body: bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909
       size: 1800
       destination: {routing_key: old-bulk}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413150992
+      at_ms: 1799416151992
 - method: Queues.GetQueue
   request: {name: recent-orders}
   answer:
@@ -1202,7 +1514,7 @@ reads:
   request: {name: recent-orders, page_size: 1000}
   answer:
     messages:
-    - id: 258998273
+    - id: 447741953
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1210,53 +1522,53 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413172437
-    - id: 258998274
+      at_ms: 1799416162410
+    - id: 447741954
       state: MESSAGE_STATE_LEASED
       body: order 2
       size: 7
-      session: 319935759e5d1b3333f7eb932f57a4db
+      session: fb54721f76a02d953d637ced0584940d
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998275
+      at_ms: 1799416162410
+    - id: 447741955
       state: MESSAGE_STATE_LEASED
       body: order 3
       size: 7
-      session: 319935759e5d1b3333f7eb932f57a4db
+      session: fb54721f76a02d953d637ced0584940d
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998276
+      at_ms: 1799416162410
+    - id: 447741956
       state: MESSAGE_STATE_LEASED
       body: order 4
       size: 7
-      session: 319935759e5d1b3333f7eb932f57a4db
+      session: fb54721f76a02d953d637ced0584940d
       destination: {routing_key: recent-orders}
       job_state: running
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998277
+      at_ms: 1799416162410
+    - id: 447741957
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 261095424
+      at_ms: 1799416162410
+    - id: 448790528
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
+      at_ms: 1799416162410
   restored:
     messages:
-    - id: 258998273
+    - id: 447741953
       state: MESSAGE_STATE_READY
       body: order 1
       size: 7
@@ -1264,52 +1576,52 @@ reads:
       destination: {routing_key: recent-orders}
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413172437
-    - id: 258998274
+      at_ms: 1799416162410
+    - id: 447741954
       state: MESSAGE_STATE_READY
       body: order 2
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998275
+      at_ms: 1799416162410
+    - id: 447741955
       state: MESSAGE_STATE_READY
       body: order 3
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998276
+      at_ms: 1799416162410
+    - id: 447741956
       state: MESSAGE_STATE_READY
       body: order 4
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 258998277
+      at_ms: 1799416162410
+    - id: 447741957
       state: MESSAGE_STATE_READY
       body: order 5
       size: 7
       destination: {routing_key: recent-orders}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
-    - id: 261095424
+      at_ms: 1799416162410
+    - id: 448790528
       state: MESSAGE_STATE_READY
       body: "\0\x01\x02\x03\x04\x05\x06\a\b\t\n\v\f\r\x0E\x0F\x10\x11\x12\x13\x14\x15\x16\x17... sha256 40aff2e9d2d8922e"
       size: 256
       destination: {routing_key: recent-second-key}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413172437
+      at_ms: 1799416162410
 - method: Accounts.ListSessions
   request: {username: recent-worker}
   answer:
     sessions:
-    - id: 319935759e5d1b3333f7eb932f57a4db
+    - id: fb54721f76a02d953d637ced0584940d
       username: recent-worker
       held:
       - {queue: recent-orders, messages: 3, vhost: /}
@@ -1358,7 +1670,7 @@ reads:
   request: {name: recent-failing-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 270532608
+    - id: 459276288
       state: MESSAGE_STATE_READY
       body: failed once
       size: 11
@@ -1366,29 +1678,29 @@ reads:
         queue: recent-failing
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413174220
-        last_failed_ms: 1799413174220
+        first_failed_ms: 1799416164080
+        last_failed_ms: 1799416164080
         deaths:
-        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799413174220}
+        - {queue: recent-failing, reason: delivery_limit, count: 1, at_ms: 1799416164080}
       destination: {routing_key: recent-failing}
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413174220
-    - id: 273678336
+      at_ms: 1799416164080
+    - id: 462422016
       state: MESSAGE_STATE_READY
       body: rejected
       size: 8
       dead_letter:
         queue: recent-failing
         reason: discarded
-        last_failed_ms: 1799413174275
+        last_failed_ms: 1799416164097
         deaths:
-        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799413174275}
+        - {queue: recent-failing, reason: discarded, count: 1, at_ms: 1799416164097}
       destination: {routing_key: recent-failing}
       error: 'ValueError: no such order'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413174275
+      at_ms: 1799416164097
 - method: Queues.GetQueue
   request: {name: recent-once}
   answer:
@@ -1408,14 +1720,14 @@ reads:
   request: {name: recent-once, page_size: 1000}
   answer:
     messages:
-    - id: 278921216
+    - id: 467664896
       state: MESSAGE_STATE_READY
       body: stored once
       size: 11
       destination: {routing_key: recent-once}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413173437
+      at_ms: 1799416163410
 - method: Queues.GetQueue
   request: {name: recent-allowed}
   answer:
@@ -1443,7 +1755,7 @@ reads:
     - name: recent-ann
       roles: [recent-sender]
       sessions: 2
-      password_hash: $scrypt$ln=15,r=8,p=3$nBOR9yMiGirTrcGJf7X2YA$bFN9Qhv43k5uGazlxiXLAYbXw3ya8hOFv97q3phyfqs
+      password_hash: $scrypt$ln=15,r=8,p=3$uceoorBHX7c7uEUQYPP9oQ$W7mOK64hTgtaJEFWaP/dT+lkEcPDnvGLeckvP5bSGAo
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1451,7 +1763,7 @@ reads:
     users:
     - name: recent-ann
       roles: [recent-sender]
-      password_hash: $scrypt$ln=15,r=8,p=3$nBOR9yMiGirTrcGJf7X2YA$bFN9Qhv43k5uGazlxiXLAYbXw3ya8hOFv97q3phyfqs
+      password_hash: $scrypt$ln=15,r=8,p=3$uceoorBHX7c7uEUQYPP9oQ$W7mOK64hTgtaJEFWaP/dT+lkEcPDnvGLeckvP5bSGAo
       vhosts: [/]
     total: 1
     pepper_ids: ['']
@@ -1490,7 +1802,7 @@ reads:
   request: {name: recent-framed, page_size: 1000}
   answer:
     messages:
-    - id: 299892736
+    - id: 487587840
       state: MESSAGE_STATE_DELAYED
       body: nacked for a day
       size: 16
@@ -1499,12 +1811,12 @@ reads:
         texts: {colour: "gr\xFCn"}
         data: {raw: "\0\xFF"}
       destination: {routing_key: recent-framed}
-      ready_at_ms: 1799499579985
+      ready_at_ms: 1799502565984
       error: 'OSError: try later'
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413179437
-    - id: 299892737
+      at_ms: 1799416165410
+    - id: 487587841
       state: MESSAGE_STATE_READY
       body: with headers
       size: 12
@@ -1514,7 +1826,7 @@ reads:
       destination: {routing_key: recent-framed}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
+      at_ms: 1799416165410
 - method: Queues.GetQueue
   request: {name: recent-features}
   answer:
@@ -1534,28 +1846,28 @@ reads:
   request: {name: recent-features, page_size: 1000}
   answer:
     messages:
-    - id: 306184192
+    - id: 494927872
       state: MESSAGE_STATE_DELAYED
       body: in a backoff
       size: 12
       failures: 1
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799512797257
-      expires_at_ms: 1800190780083
+      ready_at_ms: 1799505445094
+      expires_at_ms: 1800193766009
       job_state: retrying
       failed_attempts: 1
-      at_ms: 1799413179437
-    - id: 311427072
+      at_ms: 1799416165410
+    - id: 499122176
       state: MESSAGE_STATE_READY
       body: low
       size: 3
       destination: {routing_key: recent-features}
       priority: 1
-      expires_at_ms: 1799585980162
+      expires_at_ms: 1799588966024
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
-    - id: 312475648
+      at_ms: 1799416165410
+    - id: 500170752
       state: MESSAGE_STATE_READY
       body: high
       size: 4
@@ -1563,49 +1875,51 @@ reads:
         texts: {trace: '7'}
       destination: {routing_key: recent-features}
       priority: 4
-      expires_at_ms: 1800190780170
+      expires_at_ms: 1800193766026
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
-    - id: 313524224
+      at_ms: 1799416165410
+    - id: 502267904
       state: MESSAGE_STATE_SCHEDULED
       body: delayed
       size: 7
       destination: {routing_key: recent-features}
-      ready_at_ms: 1799672380192
+      ready_at_ms: 1799675366034
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413179437
-    - id: 314572800
+      at_ms: 1799416165410
+    - id: 503316480
       state: MESSAGE_STATE_READY
       body: first of its group
       size: 18
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190780207
+      expires_at_ms: 1800193766041
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
-    - id: 315621376
+      at_ms: 1799416165410
+    - id: 504365056
       state: MESSAGE_STATE_BLOCKED
       body: second of its group
       size: 19
       destination: {routing_key: recent-features}
       group: bakery
-      expires_at_ms: 1800190780220
+      expires_at_ms: 1800193766044
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
+      at_ms: 1799416165410
 - method: Exchanges.ListExchanges
   request: {prefix: recent}
   answer:
     exchanges:
     - {name: recent-topic, kind: EXCHANGE_KIND_TOPIC, alternate: recent-unrouted, bindings: 2, effective_alternate: recent-unrouted}
     - {name: recent-unrouted, kind: EXCHANGE_KIND_FANOUT, bindings: 1}
+    - {name: recent-x-changed, kind: EXCHANGE_KIND_FANOUT, alternate: amq.fanout, effective_alternate: amq.fanout}
     - {name: recent-x-delayed, kind: EXCHANGE_KIND_FANOUT, durable: true, delayed: true, messages_delayed: 1, holding_queue: amq.delayed.recent-x-delayed}
     - {name: recent-x-hash, kind: EXCHANGE_KIND_CONSISTENT_HASH, bindings: 1, hash_header: user, durable: true}
     - {name: recent-x-headers, kind: EXCHANGE_KIND_HEADERS, bindings: 1}
-    total: 5
+    - {name: recent-x-later, kind: EXCHANGE_KIND_TOPIC, bindings: 1}
+    total: 7
 - method: Exchanges.ListBindings
   request: {exchange: recent-topic}
   answer:
@@ -1633,14 +1947,14 @@ reads:
   request: {name: recent-routed, page_size: 1000}
   answer:
     messages:
-    - id: 330301440
+    - id: 515899392
       state: MESSAGE_STATE_READY
       body: sent to eu.kept
       size: 15
       destination: {exchange: recent-topic, routing_key: eu.kept}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
+      at_ms: 1799416165410
 - method: Queues.GetQueue
   request: {name: recent-routed-dead}
   answer:
@@ -1660,28 +1974,28 @@ reads:
   request: {name: recent-routed-dead, page_size: 1000}
   answer:
     messages:
-    - id: 329252864
+    - id: 514850816
       state: MESSAGE_STATE_READY
       body: sent to eu.dropped
       size: 18
       dead_letter:
         queue: recent-routed
         reason: overflow
-        last_failed_ms: 1799413180419
+        last_failed_ms: 1799416166122
         deaths:
-        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799413180419}
+        - {queue: recent-routed, reason: overflow, count: 1, at_ms: 1799416166122}
       destination: {exchange: recent-topic, routing_key: eu.dropped}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413180419
-    - id: 331350016
+      at_ms: 1799416166122
+    - id: 517996544
       state: MESSAGE_STATE_READY
       body: sent to asia
       size: 12
       destination: {exchange: recent-topic, routing_key: asia}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413179437
+      at_ms: 1799416165410
 - method: Queues.GetQueue
   request: {name: recent-parking}
   answer:
@@ -1701,14 +2015,14 @@ reads:
   request: {name: recent-parking, page_size: 1000}
   answer:
     messages:
-    - id: 334495744
+    - id: 521142272
       state: MESSAGE_STATE_WAITING
       body: parked
       size: 6
       destination: {routing_key: recent-parking}
       job_state: failed
       failed_attempts: 0
-      at_ms: 1799413180437
+      at_ms: 1799416165410
 - method: Queues.GetQueue
   request: {name: recent-owned}
   answer:
@@ -1766,7 +2080,7 @@ reads:
   request: {name: recent-amqp, page_size: 1000}
   answer:
     messages:
-    - id: 347078656
+    - id: 532676608
       state: MESSAGE_STATE_READY
       body: '{}'
       size: 2
@@ -1775,7 +2089,7 @@ reads:
       destination: {routing_key: recent-amqp}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413180437
+      at_ms: 1799416166410
 - method: Vhosts.ListPolicies
   metadata: {syb-vhost: recent-tenant}
   answer:
@@ -1822,14 +2136,14 @@ reads:
   metadata: {syb-vhost: recent-tenant}
   answer:
     messages:
-    - id: 354418688
+    - id: 541065216
       state: MESSAGE_STATE_READY
       body: of a tenant
       size: 11
       destination: {routing_key: inbox}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413181437
+      at_ms: 1799416166410
 - method: Exchanges.ListBindings
   request: {queue: recent-matched}
   answer:
@@ -1873,7 +2187,7 @@ reads:
         defaults: {}
       stream:
         next_offset: 5
-        first_ms: 1799413182893
+        first_ms: 1799416167323
         readers: 1
         slowest_reader: {name: billing, offset: 2, lag: 3}
 - method: Queues.PeekMessages
@@ -1886,7 +2200,7 @@ reads:
       headers:
         texts: {number: '0'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413182893
+      at_ms: 1799416167323
     - id: 1
       state: MESSAGE_STATE_RETAINED
       body: event 1
@@ -1894,7 +2208,7 @@ reads:
       headers:
         texts: {number: '1'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413182918
+      at_ms: 1799416167326
     - id: 2
       state: MESSAGE_STATE_RETAINED
       body: event 2
@@ -1902,7 +2216,7 @@ reads:
       headers:
         texts: {number: '2'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413182937
+      at_ms: 1799416167332
     - id: 3
       state: MESSAGE_STATE_RETAINED
       body: event 3
@@ -1910,7 +2224,7 @@ reads:
       headers:
         texts: {number: '3'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413182944
+      at_ms: 1799416167336
     - id: 4
       state: MESSAGE_STATE_RETAINED
       body: event 4
@@ -1918,7 +2232,7 @@ reads:
       headers:
         texts: {number: '4'}
       destination: {routing_key: recent-events}
-      at_ms: 1799413182955
+      at_ms: 1799416167344
 - method: Queues.ListReaders
   request: {name: recent-events}
   answer:
@@ -1934,24 +2248,24 @@ reads:
       access: {}
       counts: {ready: 1, bytes: 17}
       totals: {published: 1}
-      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
       definition:
         durable: true
-        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 9}
+        options: {paused: true, rate_limit: 3, rate_period_ms: 86400000, max_unacked: 8}
         defaults: {max_messages: 100000}
       flow: {held_by: paused}
 - method: Queues.PeekMessages
   request: {name: recent-paused, page_size: 1000}
   answer:
     messages:
-    - id: 380633088
+    - id: 565182464
       state: MESSAGE_STATE_READY
       body: held by the pause
       size: 17
       destination: {routing_key: recent-paused}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416166410
 - method: Queues.GetQueue
   request: {name: recent-limited}
   answer:
@@ -1972,22 +2286,22 @@ reads:
   request: {name: recent-limited, page_size: 1000}
   answer:
     messages:
-    - id: 384827392
+    - id: 570425344
       state: MESSAGE_STATE_READY
       body: gets the last token
       size: 19
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
-    - id: 386924544
+      at_ms: 1799416166410
+    - id: 572522496
       state: MESSAGE_STATE_READY
       body: gets no token
       size: 13
       destination: {routing_key: recent-limited}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416166410
 - method: Queues.GetQueue
   request: {name: recent-unique}
   answer:
@@ -2007,7 +2321,7 @@ reads:
   request: {name: recent-unique, page_size: 1000}
   answer:
     messages:
-    - id: 393216000
+    - id: 577765376
       state: MESSAGE_STATE_READY
       body: has the key
       size: 11
@@ -2016,7 +2330,7 @@ reads:
       destination: {routing_key: recent-unique}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416167410
 - method: Queues.ListGroupExceptions
   request: {name: recent-tenants}
   answer:
@@ -2045,7 +2359,7 @@ reads:
   request: {name: recent-tenants, page_size: 1000}
   answer:
     messages:
-    - id: 397410304
+    - id: 580911104
       state: MESSAGE_STATE_BLOCKED
       body: of noisy
       size: 8
@@ -2053,8 +2367,8 @@ reads:
       group: noisy
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
-    - id: 398458880
+      at_ms: 1799416167410
+    - id: 581959680
       state: MESSAGE_STATE_READY
       body: of quiet
       size: 8
@@ -2062,13 +2376,13 @@ reads:
       group: quiet
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416167410
 - method: Queues.ListSchedules
   request: {name: recent-periodic}
   answer:
     schedules:
-    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799413182241, next_run_at_ms: 1799499583241, runs: 1, status: on_time}
-    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799413182241, next_run_at_ms: 1799499583241, runs: 1, paused: true, status: paused}
+    - {queue: recent-periodic, name: nightly, last_run_at_ms: 1799416166489, next_run_at_ms: 1799502567489, runs: 1, status: on_time}
+    - {queue: recent-periodic, name: paused, last_run_at_ms: 1799416166489, next_run_at_ms: 1799502567489, runs: 1, paused: true, status: paused}
     total: 2
 - method: Queues.GetQueue
   request: {name: recent-periodic}
@@ -2089,26 +2403,26 @@ reads:
   request: {name: recent-periodic, page_size: 1000}
   answer:
     messages:
-    - id: 400556032
+    - id: 585105408
       state: MESSAGE_STATE_READY
       body: nightly
       size: 7
       headers:
-        texts: {x-sybline-due: '1799413182241', x-sybline-next: '1799499583241', x-sybline-schedule: nightly}
+        texts: {x-sybline-due: '1799416166489', x-sybline-next: '1799502567489', x-sybline-schedule: nightly}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
-    - id: 402653184
+      at_ms: 1799416167410
+    - id: 586153984
       state: MESSAGE_STATE_READY
       body: paused
       size: 6
       headers:
-        texts: {x-sybline-due: '1799413182241', x-sybline-next: '1799499583241', x-sybline-schedule: paused}
+        texts: {x-sybline-due: '1799416166489', x-sybline-next: '1799502567489', x-sybline-schedule: paused}
       destination: {routing_key: recent-periodic}
       job_state: waiting
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416167410
 - method: Queues.GetQueue
   request: {name: amq.delayed.recent-x-delayed}
   answer:
@@ -2128,15 +2442,15 @@ reads:
   request: {name: amq.delayed.recent-x-delayed, page_size: 1000}
   answer:
     messages:
-    - id: 405798912
+    - id: 590348288
       state: MESSAGE_STATE_SCHEDULED
       body: routed when it is due
       size: 21
       destination: {exchange: recent-x-delayed, routing_key: later}
-      ready_at_ms: 1799499583286
+      ready_at_ms: 1799502567524
       job_state: scheduled
       failed_attempts: 0
-      at_ms: 1799413182437
+      at_ms: 1799416167410
 - method: Queues.GetQueue
   request: {name: recent-jobs}
   answer:
@@ -2153,8 +2467,8 @@ reads:
         returned: 1
         dead_lettered: {delivery_limit: 1}
       options: {max_messages: 100000, max_bytes: 0, max_attempts: 1}
-      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, group_max_unacked: 10000, job_figures: always}
-      option_sources: {group_max_unacked: job defaults, job_figures: job defaults}
+      effective_options: {max_messages: 100000, max_bytes: 0, max_attempts: 1, group_max_unacked: 10000, job_figures: always, job_history_ms: 2592000000}
+      option_sources: {group_max_unacked: job defaults, job_figures: job defaults, job_history_ms: job defaults}
       definition:
         durable: true
         options: {max_attempts: 1}
@@ -2184,7 +2498,7 @@ reads:
   request: {name: recent-jobs-dlq, page_size: 1000}
   answer:
     messages:
-    - id: 411041792
+    - id: 595591168
       state: MESSAGE_STATE_READY
       body: its worker died
       size: 15
@@ -2194,36 +2508,333 @@ reads:
         queue: recent-jobs
         reason: delivery_limit
         failures: 1
-        first_failed_ms: 1799413183377
-        last_failed_ms: 1799413183377
+        first_failed_ms: 1799416167617
+        last_failed_ms: 1799416167617
         deaths:
-        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799413183377}
+        - {queue: recent-jobs, reason: delivery_limit, count: 1, at_ms: 1799416167617}
       destination: {routing_key: recent-jobs}
       job: shop.charge
       job_id: job-1
       error: 'WorkerLost: its worker died, lost its connection or timed out while it had only this message'
       job_state: failed
       failed_attempts: 1
-      at_ms: 1799413183377
+      at_ms: 1799416167617
 - method: Queues.FindJobRuns
   request: {name: recent-recorded}
   answer:
     runs:
-    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413186631, started_at_ms: 1799413186644, ended_at_ms: 1799413186656}
-    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799413184511, started_at_ms: 1799413184523,
-      ended_at_ms: 1799413184527}
-    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799413183437, started_at_ms: 1799413183457, ended_at_ms: 1799413183460}
+    - {job: shop.invoice, job_id: job-3, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416171612, started_at_ms: 1799416171624, ended_at_ms: 1799416171636}
+    - {job: shop.invoice, job_id: job-2, group: bakery, outcome: failed, error: 'KeyError: ''id''', attempt: 1, due_at_ms: 1799416169513, started_at_ms: 1799416169522,
+      ended_at_ms: 1799416169524}
+    - {job: shop.invoice, job_id: job-1, group: bakery, outcome: done, attempt: 1, due_at_ms: 1799416167637, started_at_ms: 1799416167647, ended_at_ms: 1799416167659}
     enabled: true
-    since_ms: 1799413183421
+    since_ms: 1799416167626
+- method: Queues.GetQueue
+  request: {name: recent-repaired}
+  answer:
+    queue:
+      name: recent-repaired
+      routing_keys: [recent-repaired]
+      limits: {messages: 77, bytes: 7777}
+      dead_letter_queue: recent-repaired-dlq
+      access:
+        consumers: [sybline]
+      counts: {ready: 1, bytes: 8}
+      totals:
+        published: 2
+        moved_in: 1
+        delivered: 1
+        dead_lettered: {discarded: 1}
+        removed: {purged: 1}
+      options: {max_messages: 77, max_bytes: 7777, max_attempts: 0, message_ttl_ms: 777600000}
+      definition:
+        durable: true
+        options: {max_messages: 77, max_bytes: 7777, message_ttl_ms: 777600000}
+        defaults: {}
+- method: Queues.PeekMessages
+  request: {name: recent-repaired, page_size: 1000}
+  answer:
+    messages:
+    - id: 648019968
+      state: MESSAGE_STATE_READY
+      body: redriven
+      size: 8
+      destination: {routing_key: recent-repaired}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416177410
+- method: Exchanges.ListBindings
+  request: {queue: recent-unbound}
+- method: Accounts.ListUsers
+  request: {prefix: recent-released}
+  answer:
+    users:
+    - name: recent-released
+      roles: [user.recent-released]
+      vhosts: [/]
+    total: 1
+    pepper_ids: ['']
+- method: Queues.GetQueue
+  request: {name: recent-predating}
+  answer:
+    queue:
+      name: recent-predating
+      routing_keys: [recent-predating]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 5}
+      totals:
+        published: 2
+        delivered: 1
+        dead_lettered: {discarded: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0, dead_letter_exchange: recent-x-later}
+      definition:
+        durable: true
+        options: {dead_letter_exchange: recent-x-later}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating, page_size: 1000}
+  answer:
+    messages:
+    - id: 681574400
+      state: MESSAGE_STATE_READY
+      body: stays
+      size: 5
+      destination: {routing_key: recent-predating}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416177410
+- method: Queues.GetQueue
+  request: {name: recent-predating-dead}
+  answer:
+    queue:
+      name: recent-predating-dead
+      routing_keys: [recent-predating-dead]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 17, dead_letters: 1}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-predating-dead, page_size: 1000}
+  answer:
+    messages:
+    - id: 680525824
+      state: MESSAGE_STATE_READY
+      body: routed by its key
+      size: 17
+      dead_letter:
+        queue: recent-predating
+        reason: discarded
+        last_failed_ms: 1799416178060
+        deaths:
+        - {queue: recent-predating, reason: discarded, count: 1, at_ms: 1799416178060}
+      destination: {routing_key: recent-predating}
+      job_state: failed
+      failed_attempts: 1
+      at_ms: 1799416178060
+- method: Queues.GetQueue
+  request: {name: recent-by-token}
+  answer:
+    queue:
+      name: recent-by-token
+      routing_keys: [recent-by-token]
+      limits: {messages: 100000}
+      access: {}
+      counts: {}
+      totals: {}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-by-token, page_size: 1000}
+  answer:
+    messages: []
+- method: Queues.GetQueue
+  request: {name: recent-trimmed}
+  answer:
+    queue:
+      name: recent-trimmed
+      routing_keys: [recent-trimmed]
+      limits: {messages: 4294967295}
+      access: {}
+      counts: {bytes: 26, retained: 1}
+      totals: {published: 1}
+      options: {max_messages: 4294967295, max_bytes: 0, max_attempts: 0, retention_ms: 1728000000}
+      definition:
+        type: stream
+        durable: true
+        options: {retention_ms: 1728000000}
+        defaults: {}
+      stream:
+        next_offset: 1
+        first_ms: 1799416179282
+        readers: 1
+        slowest_reader: {name: reset, offset: 1}
+- method: Queues.PeekMessages
+  request: {name: recent-trimmed, page_size: 1000}
+  answer:
+    messages:
+    - state: MESSAGE_STATE_RETAINED
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      at_ms: 1799416179282
+- method: Queues.ListReaders
+  request: {name: recent-trimmed}
+  answer:
+    readers:
+    - {name: reset, offset: 1}
+- method: Queues.GetQueue
+  request: {name: recent-replayed}
+  answer:
+    queue:
+      name: recent-replayed
+      routing_keys: [recent-replayed]
+      limits: {messages: 100000}
+      access: {}
+      counts: {ready: 1, bytes: 26}
+      totals: {moved_in: 1}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-replayed, page_size: 1000}
+  answer:
+    messages:
+    - id: 706740224
+      state: MESSAGE_STATE_READY
+      body: an event of recent-trimmed
+      size: 26
+      destination: {routing_key: recent-trimmed}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416178410
+- method: Queues.GetQueue
+  request: {name: recent-changed-jobs}
+  answer:
+    queue:
+      name: recent-changed-jobs
+      routing_keys: [recent-changed-jobs]
+      limits: {messages: 100000}
+      dead_letter_queue: recent-changed-jobs-dlq
+      access: {}
+      counts: {ready: 2, bytes: 49, scheduled: 2, unique_keys: 2, max_unique_keys: 2000000}
+      totals:
+        published: 5
+        removed: {cancelled: 1}
+        duplicates: 0
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 0}
+      definition:
+        durable: true
+        options: {}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-changed-jobs, page_size: 1000}
+  answer:
+    messages:
+    - id: 724566016
+      state: MESSAGE_STATE_SCHEDULED
+      body: freed
+      size: 5
+      headers:
+        texts: {x-deduplication-header: freed, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799588979408
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416178410
+    - id: 726663168
+      state: MESSAGE_STATE_SCHEDULED
+      body: rescheduled
+      size: 11
+      headers:
+        texts: {x-deduplication-header: rescheduled, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      ready_at_ms: 1799848179454
+      job_state: scheduled
+      failed_attempts: 0
+      at_ms: 1799416179410
+    - id: 725614592
+      state: MESSAGE_STATE_READY
+      body: run-early
+      size: 9
+      headers:
+        texts: {x-deduplication-header: run-early, x-unique-until: ack}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416179410
+    - id: 731906048
+      state: MESSAGE_STATE_READY
+      body: keeps its key for a time
+      size: 24
+      headers:
+        texts: {x-deduplication-header: timed, x-unique-for: '86400000', x-unique-until: none}
+      destination: {routing_key: recent-changed-jobs}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416179410
+- method: Queues.GetQueue
+  request: {name: recent-suspected}
+  answer:
+    queue:
+      name: recent-suspected
+      routing_keys: [recent-suspected]
+      limits: {messages: 100000, deliveries: 9}
+      dead_letter_queue: recent-suspected-dlq
+      access: {}
+      counts: {ready: 2, bytes: 22}
+      totals: {published: 3, delivered: 7, redelivered: 4, acked: 1, returned: 6}
+      options: {max_messages: 100000, max_bytes: 0, max_attempts: 9}
+      definition:
+        durable: true
+        options: {max_attempts: 9}
+        defaults: {max_messages: 100000}
+- method: Queues.PeekMessages
+  request: {name: recent-suspected, page_size: 1000}
+  answer:
+    messages:
+    - id: 736100352
+      state: MESSAGE_STATE_READY
+      body: suspected
+      size: 9
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416179410
+    - id: 737148928
+      state: MESSAGE_STATE_READY
+      body: suspected too
+      size: 13
+      destination: {routing_key: recent-suspected}
+      job_state: waiting
+      failed_attempts: 0
+      at_ms: 1799416179410
+- method: Queues.ListSchedules
+  request: {name: recent-claimed}
+  answer:
+    schedules:
+    - {queue: recent-claimed, name: missed, next_run_at_ms: 1799502579605, gaps: 1, status: missed, missed_at_ms: 1799416178605, job: shop.report}
+    - {queue: recent-claimed, name: open, status: no_next_run, job: shop.report}
+    total: 2
 changes:
 - method: Ack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x02"}
-  metadata: {username: old-worker, syb-token: e00bc9c7-223e-469b-904c-16ac4547f5f5}
+  metadata: {username: old-worker, syb-token: cec96d70-7ac5-45c9-bde2-ee9d77496b7c}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
   request: {queueName: old-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\0\_\0\x03"}
-  metadata: {username: old-worker, syb-token: e00bc9c7-223e-469b-904c-16ac4547f5f5}
+  metadata: {username: old-worker, syb-token: cec96d70-7ac5-45c9-bde2-ee9d77496b7c}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2271,12 +2882,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: old-allowed, data: allowed by the role}
-  metadata: {username: old-ann, syb-token: 0405a002-90fe-49b6-8112-ec34b47431a8}
+  metadata: {username: old-ann, syb-token: def4ea34-2275-4bb3-bc6f-129771331057}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: old-allowed, amount: 1}
-  metadata: {username: old-ann, syb-token: 0405a002-90fe-49b6-8112-ec34b47431a8}
+  metadata: {username: old-ann, syb-token: def4ea34-2275-4bb3-bc6f-129771331057}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2360,14 +2971,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: old-events
-      published_ms: 1799413144602
+      published_ms: 1799416139856
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: old-events
-      published_ms: 1799413144615
+      published_ms: 1799416139864
       deliveries: 1
       offset: 3
     missed: 0
@@ -2403,7 +3014,7 @@ changes:
     routing_key: old-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413143920', x-sybline-next: '1799499544920'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416139014', x-sybline-next: '1799502540014'}
   answer:
     duplicate_in: [old-periodic]
 - method: GetMessages
@@ -2412,6 +3023,89 @@ changes:
     messages:
     - {data: nightly}
     - {data: paused}
+- method: SubmitMessage
+  request: {routingKey: old-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 17261227-012e-44fe-848f-dfa0df68742c}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-withdrawn, amount: 1}
+  metadata: {username: old-carl, syb-token: 783966e7-5515-420e-8002-978ab5a29f7d}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: old-dora, syb-token: 8170a755-c4d9-4214-9b8d-586a956d9220}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: old-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: old-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: old-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: old-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: old-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-bound}
+  metadata: {username: old-bound, syb-token: 8bf4aa6c-6b34-43e1-875e-4ffe2674f784}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: old-by-token, data: of old-with-scopes}
+  metadata: {username: 'oidc:old-with-scopes', syb-token: d05d3011-f40f-48b8-94c4-515d81a8bbaa}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: old-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of old-bound}
+    - {data: of old-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: old-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of old-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: old-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [old-changed-jobs]
+- method: GetMessages
+  request: {queueName: old-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
 - method: GetMessages
   request: {queueName: old-bulk, amount: 1000}
   answer:
@@ -2423,13 +3117,13 @@ changes:
     - {data: 'bulk 32, bulk 32, bulk 3... sha256 846546b44759faf3'}
     - {data: 'bulk 40, bulk 40, bulk 4... sha256 6a62ba9c9722b909'}
 - method: Ack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0Fp\0\x02"}
-  metadata: {username: recent-worker, syb-token: 62a9eeb6-84f0-41ea-b486-1235878c24ed}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1A\xB0\0\x02"}
+  metadata: {username: recent-worker, syb-token: 728f20c8-3df2-4916-8237-b596ea7a1dc2}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: Nack
-  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x0Fp\0\x03"}
-  metadata: {username: recent-worker, syb-token: 62a9eeb6-84f0-41ea-b486-1235878c24ed}
+  request: {queueName: recent-orders, id: "\xC0.vU\x05\xD0\xC2\x8C\0\0\0\0\x1A\xB0\0\x03"}
+  metadata: {username: recent-worker, syb-token: 728f20c8-3df2-4916-8237-b596ea7a1dc2}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: SubmitMessage
@@ -2477,12 +3171,12 @@ changes:
   answer: {status: true}
 - method: SubmitMessage
   request: {routingKey: recent-allowed, data: allowed by the role}
-  metadata: {username: recent-ann, syb-token: d3dbdb33-6047-4263-a32e-5995e61d065e}
+  metadata: {username: recent-ann, syb-token: 6272b45c-95b3-4d72-88f4-a879ad649adb}
   answer: {status: true}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
   request: {queueName: recent-allowed, amount: 1}
-  metadata: {username: recent-ann, syb-token: d3dbdb33-6047-4263-a32e-5995e61d065e}
+  metadata: {username: recent-ann, syb-token: 6272b45c-95b3-4d72-88f4-a879ad649adb}
   answer: {error: PERMISSION_DENIED}
   restored: {error: UNAUTHENTICATED}
 - method: GetMessages
@@ -2566,14 +3260,14 @@ changes:
       headers:
         texts: {number: '2'}
       routing_key: recent-events
-      published_ms: 1799413182937
+      published_ms: 1799416167332
       deliveries: 1
       offset: 2
     - body: event 3
       headers:
         texts: {number: '3'}
       routing_key: recent-events
-      published_ms: 1799413182944
+      published_ms: 1799416167336
       deliveries: 1
       offset: 3
     missed: 0
@@ -2609,7 +3303,7 @@ changes:
     routing_key: recent-periodic
     body: the same occurrence
     headers:
-      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799413182241', x-sybline-next: '1799499583241'}
+      texts: {x-sybline-schedule: nightly, x-sybline-due: '1799416166489', x-sybline-next: '1799502567489'}
   answer:
     duplicate_in: [recent-periodic]
 - method: GetMessages
@@ -2618,3 +3312,86 @@ changes:
     messages:
     - {data: nightly}
     - {data: paused}
+- method: SubmitMessage
+  request: {routingKey: recent-former-key, data: by a deleted key}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 81ae807b-2900-4f98-ab7a-d893262a168c}
+  answer: {error: PERMISSION_DENIED}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-withdrawn, amount: 1}
+  metadata: {username: recent-carl, syb-token: 1fed8223-226b-4c17-8108-f4680896040b}
+  answer: {error: UNAUTHENTICATED}
+- method: Accounts.WhoAmI
+  metadata: {username: recent-dora, syb-token: cea9b1f6-7870-4040-a986-1d0a3c36c6d9}
+  answer: {error: UNAUTHENTICATED}
+- method: Login
+  request: {username: recent-dora, password: a password of the tests}
+  answer: {status: true}
+- method: GetMessages
+  request: {queueName: recent-repaired, amount: 1000}
+  answer:
+    messages:
+    - {data: redriven}
+- method: Queues.GetQueue
+  request: {name: recent-released}
+  answer: {error: NOT_FOUND}
+- method: GetMessages
+  request: {queueName: recent-predating, amount: 1000}
+  answer:
+    messages:
+    - {data: stays}
+- method: GetMessages
+  request: {queueName: recent-predating-dead, amount: 1000}
+  answer:
+    messages:
+    - {data: routed by its key}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-bound}
+  metadata: {username: recent-bound, syb-token: 4565abaf-8d90-4947-857f-8707ad882a5d}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: SubmitMessage
+  request: {routingKey: recent-by-token, data: of recent-with-scopes}
+  metadata: {username: 'oidc:recent-with-scopes', syb-token: 70b3d2e4-f42d-417a-8532-f36e0ade3f84}
+  answer: {status: true}
+  restored: {error: UNAUTHENTICATED}
+- method: GetMessages
+  request: {queueName: recent-by-token, amount: 1000}
+  answer:
+    messages:
+    - {data: of recent-bound}
+    - {data: of recent-with-scopes}
+  restored:
+    messages: []
+- method: GetMessages
+  request: {queueName: recent-replayed, amount: 1000}
+  answer:
+    messages:
+    - {data: an event of recent-trimmed}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: cancelled, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: freed, unique_until: ack}
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: run-early, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: rescheduled, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: Messaging.PublishMessage
+  request: {routing_key: recent-changed-jobs, body: again, unique_key: timed, unique_until: ack}
+  answer:
+    duplicate_in: [recent-changed-jobs]
+- method: GetMessages
+  request: {queueName: recent-changed-jobs, amount: 1000}
+  answer:
+    messages:
+    - {data: run-early}
+    - {data: keeps its key for a time}
+    - {data: again}
+    - {data: again}
