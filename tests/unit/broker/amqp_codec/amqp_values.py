@@ -15,7 +15,7 @@ _SENT = (
     st.booleans()
     | st.sampled_from([7, 8, 15, 16, 31, 32, 63]).flatmap(lambda bits: st.integers(-(2**bits), 2**bits - 1))
     | st.text(max_size=12)
-    | st.binary(max_size=12).map(bytearray)
+    | st.binary(max_size=12)
     | TIMES
 )
 _DECIMALS = st.builds(
@@ -56,7 +56,7 @@ def as_decoded(value: Any) -> Any:
         return list(map(as_decoded, value))
     if isinstance(value, datetime):
         return Timestamp(value.timestamp())
-    return bytes(value) if isinstance(value, bytearray) else value
+    return value
 
 
 def typed(value: Any) -> Any:

@@ -89,7 +89,7 @@ def test_amqp_properties_round_trip_unchanged_and_headers_convert_to_grpc_text_b
     for name, value in properties.get("headers", {}).items():
         if name in SPECIAL:
             continue
-        if isinstance(value, str | bytearray):
+        if isinstance(value, str | bytes):
             assert translated[name] == value
         else:
             json.loads(translated[name], parse_constant=pytest.fail)

@@ -60,7 +60,7 @@ def test_method_and_field_names_match_pamqp() -> None:
 @given(st.data())
 def test_methods_round_trip_against_pamqp(name: str, data: st.DataObject) -> None:
     kinds = {field: THEIRS[name].amqp_type(field) for field in THEIRS[name].attributes()}
-    fields = {field: data.draw(FIELDS[kind], field) for field, kind in kinds.items()}
+    fields = {field: data.draw(FIELDS[kind], label=field) for field, kind in kinds.items()}
     payload = encode_with_pamqp(name, fields)
     method = decode_method(payload)
     expected = [value.encode() if kinds[field] == "longstr" else value for field, value in fields.items()]
