@@ -31,7 +31,7 @@ class Fleet:
     faults: Sequence[str] = ()  # Workloads that only a converted worker of this pool handles as the manual says.
     left_behind: Sequence[str] = COMMON  # Workloads that are queued when the package is taken out.
     long_task: str = "long"
-    start_hook: str = ""  # It shows that the worker's main process knows of a task's start.
+    acks_at_start: bool = False  # Whether a plain worker sends the ack of the long task while that runs.
     workers: list[Process] = field(default_factory=list)
 
     async def send(self, *workloads: str, package: str = CURRENT) -> Process:
@@ -127,8 +127,8 @@ async def shutdown(fleet: Fleet) -> None:
     await fleet.start_workers()
     await sender.run(f"collect(); send({fleet.long_task!r})")
     await fleet.side.wait_for_notes(f"runs of {fleet.long_task}")
-    if hook := fleet.start_hook:  # Without `setup`, an older Celery runs the task twice if it stops sooner.
-        await fleet.side.wait(lambda: hook in fleet.side.notes()[f"hooks of {fleet.long_task}"], f"{hook} has run")
+    if fleet.acks_at_start and fleet.side.is_plain:  # Celery 5.6 runs the task twice if it stops before that ack.
+        await fleet.wait_for_acks()
     fleet.workers[0].terminate()
     await asyncio.gather(fleet.start_workers(), asyncio.sleep(SILENCE_S + HEARTBEAT_S))
     fleet.release_long_task()

@@ -139,7 +139,7 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         fleet = Fleet(side, "celery_calls", command, slots, "celery", "celery-dlq")
         fleet.workloads = [name for name in packages if name in WITH_WORKLOADS]
         fleet.faults = ("failing", "unknown", "unroutable", *(() if "--pool" in flags else ("killed", "overdue")))
-        fleet.start_hook = "Request.on_accepted"
+        fleet.acks_at_start = case.pool != "solo"
         fleet.left_behind = (*events.COMMON, "postponed")
         fleet.long_task = "blocking" if case.pool == "solo" else "long"
         if case.event in (backlog, faults, removal):

@@ -26,7 +26,7 @@ broker = sybline.connect().blocking()
 broker.ping()
 
 def application(environ, start_response):
-    broker.publish("orders", environ["PATH_INFO"].encode())
+    broker.publish(os.environ["QUEUE"], environ["PATH_INFO"].encode())
     start_response("200 OK", [])
     return [str(os.getpid()).encode()]
 """
@@ -58,14 +58,14 @@ async def test_each_process_stores_its_messages_once(cluster: Cluster, tmp_path:
         return len(pids) == 2
 
     async with sybline.connect(url) as broker:
-        await broker.create_queue("orders")
+        await broker.create_queue(server)
         command = [Path(sys.executable).with_name(program), *flags]
-        processes.start(command, tmp_path / "server.log", {"SYBLINE_URL": url, "HOME": str(tmp_path)})
+        processes.start(command, tmp_path / "server.log", {"SYBLINE_URL": url, "QUEUE": server, "HOME": str(tmp_path)})
         try:
             await wait_for(lambda: processes.check() or listens(port), what="the server")
             await wait_until(publish, what="both processes have published")
         finally:
             processes.stop()
-        assert (await broker.queue_info("orders")).ready == len(sent)
-        async with broker.consume("orders", prefetch=len(sent)) as messages:
+        assert (await broker.queue_info(server)).ready == len(sent)
+        async with broker.consume(server, prefetch=len(sent)) as messages:
             assert sorted([(await anext(messages)).body for _ in sent]) == sorted(sent)
