@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.support import releases
 from tests.support.id_lists import read_list
 from tests.support.repository import ROOT
+from tests.upgrades.released.exceptions import WARNINGS
 from tests.upgrades.released.private_names import find_private_imports, follow_moves
 
 PUBLIC = "tests/upgrades/released/public.txt"
@@ -44,6 +45,7 @@ def main() -> int:
     public = read_list(tree / PUBLIC)
     files = sorted(name for path in tree.glob("tests/**/test_*.py") if (name := str(path.relative_to(tree))) in public)
     command = [sys.executable, "-m", "pytest", "-p", "tests.upgrades.released.selection"]
+    command += [f"-Wignore:{each}" for each in WARNINGS]
     environment = dict(os.environ)
     if environment.pop("TESTS_SHORT", "") == "1":  # With it, the release would never run its own long forms.
         command.append("--short")

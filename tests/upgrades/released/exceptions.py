@@ -10,6 +10,9 @@ OLDER = "It starts a release before 0.11.0, whose programs need not work any lon
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, str] = {}
 
+# The beginning of a warning that today's libraries give to the release's own test code.
+WARNINGS = ("Passing a key that is not a jwt.Key",)
+
 # The beginning of a test's id below tests/. * stands for any text.
 TESTS: dict[str, str] = {
     "frameworks/jobs/test_beats.py::test_scheduler*release_0_8": OLDER,

@@ -138,6 +138,8 @@ def test_objects_of_two_classes_have_two_keys() -> None:
 @pytest.mark.parametrize("throws", [(Exception,), Exception, None])
 def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(error: BaseException, throws: Any) -> None:
     app = new_app(task_default_queue="aborted", backend="cache+memory://")
+    # Celery 5.6 cannot store a SystemExit as JSON.
+    app.conf.update(result_serializer="pickle", result_accept_content=["pickle"])
     task = app.task(sync, shared=False, throws=throws)
     result = task.apply_async([7], headers={"x-last-attempt": True})
     kind = with_mixin(task.Request, JobRequest)
