@@ -222,6 +222,8 @@ def _describe_allowed(field: Any) -> str:
 def _matches_field_type(field: Any, value: Any) -> bool:
     if field.type == FieldDescriptor.TYPE_STRING:
         return isinstance(value, str)
+    if isinstance(value, bool):  # protobuf would take it for an enum's number or a float, with a warning.
+        return bool(field.type == FieldDescriptor.TYPE_BOOL)
     if value is None or (isinstance(value, float) and abs(value) >= _EXACT_FLOAT_MAX):  # It has lost precision.
         return False
     try:

@@ -9,7 +9,7 @@ from google.protobuf.json_format import ParseDict
 
 from sybline.rest.json_messages import read_message
 from sybline.service.errors import CallError
-from sybline.v1 import mq_pb2, streams_pb2
+from sybline.v1 import exchanges_pb2, mq_pb2, streams_pb2
 from tests.unit.broker.rest.rest_site import BODY_BYTES_MAX, Site
 
 BINARY = bytes(range(251, 256)) * 20  # its base64 has "+", "/" and padding
@@ -167,3 +167,8 @@ async def test_openapi_document_marks_required_bodies(site: Site) -> None:
     required = ("Queues/CreateQueue", "queue/{name}/purge", "broker/submit", "login", "members")
     for path in (*required, "Queues/ListQueues", "logout"):
         assert paths[f"/api/v1/{path}"]["post"]["requestBody"]["required"] is (path in required)
+
+
+def test_boolean_is_no_value_of_an_enum() -> None:
+    with pytest.raises(CallError, match=r"kind.*one of EXCHANGE_KIND_"):
+        read_message(b'{"kind": true}', exchanges_pb2.CreateExchangeRequest())
