@@ -66,11 +66,18 @@ def edited(expressions: dict[Place, ast.expr]):
             function = importlib.import_module(".".join(place.path.relative_to(source).with_suffix("").parts))
             for name in place.function.split("."):
                 function = vars(function)[name]
-                (code,) = (each for each in code.co_consts if isinstance(each, CodeType) and each.co_name == name)
+                code = _find_code(code, name)
             function = inspect.unwrap(getattr(function, "fget", function))
             undo.callback(setattr, function, "__code__", function.__code__)
             function.__code__ = code
         yield
+
+
+def _find_code(outer: CodeType, name: str) -> CodeType:
+    """Return the code of a class or a function. With type parameters, it stands in a scope of their own."""
+    names = (name, f"<generic parameters of {name}>")
+    (code,) = (each for each in outer.co_consts if isinstance(each, CodeType) and each.co_name in names)
+    return code if code.co_name == name else _find_code(code, name)
 
 
 def _compile_with(path: Path, expressions: dict[Place, ast.expr]) -> CodeType:
