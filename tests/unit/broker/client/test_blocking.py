@@ -55,7 +55,9 @@ def is_interrupted(call: Callable[[], object], at: int) -> bool:
     before = sys.gettrace()
     sys.settrace(trace)
     try:
-        _ = call()
+        # An injection at the start of a handler can leave its exception in `sys.exception()` for the rest of the
+        # thread's life. A generator has that state to itself.
+        _ = next(call() for _ in range(1))
     except KeyboardInterrupt:
         return True
     finally:
