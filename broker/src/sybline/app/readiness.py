@@ -1,8 +1,9 @@
 """Decides whether a running member is ready for clients (C-7)."""
 
 from sybline import limits
-from sybline.errors import REMOVED
+from sybline.errors import BELOW_FLOOR, REMOVED
 from sybline.replication.member import Member
+from sybline.state_machine.versions import FLOOR
 
 
 def why_not_ready(member: Member) -> str:
@@ -24,6 +25,8 @@ def why_not_ready(member: Member) -> str:
     to_apply = max(status.last_index, status.leader_commit) - status.applied_index
     if not status.has_caught_up or to_apply > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
         return "catching up with what the leader has committed"
+    if member.machine.version < FLOOR:
+        return BELOW_FLOOR
     if not member.machine.is_bootstrapped:
         return "the first administrator is not created yet"
     return ""

@@ -367,7 +367,9 @@ QueueDeliveries: TypeAlias = Annotated[
     Field(ge=1, le=limits.QUEUE_NUMBER_MAX),
     AllowedValues(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}"),
 ]
-StateVersion: TypeAlias = Annotated[int | None, Field(ge=5, le=1_000), AllowedValues("a state version from 5 to 1000")]
+StateVersion: TypeAlias = Annotated[
+    int | None, Field(ge=11, le=1_000), AllowedValues("a state version from 11 to 1000")
+]
 BodyBytes: TypeAlias = Annotated[
     int,
     BeforeValidator(_parse_bytes),

@@ -12,7 +12,6 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.config.settings import AdminSection
 from sybline.definitions.password_comparer import PasswordComparer
 from sybline.errors import SyblineError
-from sybline.replication.calls.state_version import find_common_version
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.commands import BootstrapAdmin, PasswordHash
@@ -63,15 +62,9 @@ class FirstAdministrator:
         return (self._settings.username, password) if password else None
 
     def is_due(self) -> bool:
-        """Return whether this member should create the administrator now.
-
-        Readiness and logins begin with the administrator, so it must follow the state version in the log. Otherwise the
-        first clients would find version 1, and take the members for too old.
-        """
-        status, machine = self._cluster.status(), self._machine()
-        if machine.is_bootstrapped or not (status.role == "leader" and status.ready and status.formed):
-            return False
-        return machine.version >= find_common_version(self._cluster.membership())
+        """Return whether this member should create the administrator now."""
+        status = self._cluster.status()
+        return not self._machine().is_bootstrapped and status.role == "leader" and status.ready and status.formed
 
     async def create(self) -> None:
         """Create the administrator in the cluster that this member leads. If that fails, the next leader tries again.

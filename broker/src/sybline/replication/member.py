@@ -162,6 +162,7 @@ class Member(ReplicatedLog):
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate, apply here, and return the reply; see `ReplicatedLog`."""
         engine = self._engine_unless_excluded()
+        await engine.state_version.wait_for_floor(deadline_s=deadline_s)
         if needs_upgrade(command, engine.state.machine.version):
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
@@ -176,6 +177,7 @@ class Member(ReplicatedLog):
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here; see `ReplicatedLog`."""
         engine = self._engine_unless_excluded()
+        await engine.state_version.wait_for_floor(deadline_s=deadline_s)
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         request = engine.reads.add(note=note, deadline_s=deadline_s, future=future)
         engine.turns.wake()

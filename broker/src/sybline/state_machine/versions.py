@@ -14,6 +14,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
+FLOOR: Final = 11  # No command of a client is proposed below it. Earlier versions are only replayed.
 KNOWN: Final = 12  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly

@@ -10,8 +10,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from sybline import limits
 from sybline.clock import Clock
-from sybline.errors import MembersTooOld
+from sybline.errors import BELOW_FLOOR, MembersTooOld, NoLeader
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.interface import Membership, MemberView
 from sybline.state_machine import versions
@@ -43,8 +44,17 @@ class StateVersion:
         self.next_check_s = now_s + CHECK_INTERVAL_S
         if effective >= versions.KNOWN:
             return None
-        common = find_common_version(self._membership())
+        # Every member that may connect knows FLOOR, so a majority suffices for that.
+        common = max(find_common_version(self._membership()), versions.FLOOR)
         return common if common > effective else None
+
+    async def wait_for_floor(self, *, deadline_s: float) -> None:
+        """Return once this member's state has reached FLOOR, or raise NoLeader."""
+        ends_s = self._clock.monotonic_s() + min(deadline_s * limits.SHARE_OF_DEADLINE, limits.LEADER_WAIT_S)
+        while self._state.machine.version < versions.FLOOR:
+            if self._clock.monotonic_s() >= ends_s:
+                raise NoLeader(BELOW_FLOOR)
+            await asyncio.sleep(_WAIT_POLL_S)
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:
         """Return once the version that a command needs is effective.
@@ -77,12 +87,8 @@ def upgrade_blocker(view: Membership) -> str:
     if view.state_version >= versions.KNOWN:
         return ""
     behind = [member for member in view.members if member.known_state_version <= view.state_version]
-    # A leader of release 0.1.0 reports no version for any member, including itself.
-    silent = [member for member in behind if member.info.id == view.leader and not member.known_state_version]
     return ", ".join(
-        filter(
-            None, (_describe_version_cap(view, view.state_version + 1), _describe_outdated_members(silent or behind))
-        )
+        filter(None, (_describe_version_cap(view, view.state_version + 1), _describe_outdated_members(behind)))
     )
 
 

@@ -81,7 +81,7 @@ class PeerDirectory:
             committed_version=node.committed_version,
             known=self._known_members.keys() | node.removed_members_to_notify,
             is_authenticated=self._is_authenticated,
-            state_version=self._state_version(),
+            state_version=max(self._state_version(), versions.FLOOR),
         )
         return check_admission(context, peer)
 
