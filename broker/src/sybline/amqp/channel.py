@@ -39,7 +39,6 @@ from sybline.service.amqp_model.names import strip_line_breaks
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.validation import check_queue_order
 from sybline.state_machine.replies import Rejected
-from sybline.state_machine.versions import ERROR_TEXTS
 
 NO_METHOD: Final = bytes(ID_BYTES)
 _PUBLISH_IDS: Final = IDS[methods.BasicPublish]
@@ -304,8 +303,6 @@ class AmqpChannel:
             raise precondition_failed(f"{ERROR_QUEUE} needs the arguments delivery-tag, an integer, and error, a text")
         if tag not in self.consumers.tags.unacked:
             raise precondition_failed(f"unknown delivery tag {tag}")
-        if self._client.machine().version < ERROR_TEXTS:
-            raise precondition_failed("error texts need all members to be upgraded")
         owner, position = self.consumers.tags.unacked[tag]
         owner.set_error_text(position, error)
         for each in Ending:

@@ -10,7 +10,6 @@ from typing import Final
 
 import structlog
 
-from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer, Verdict
 from sybline.amqp.context import Client, wait_for_commit_result
 from sybline.amqp.delivered import encode_messages
@@ -28,13 +27,10 @@ from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import DataDamaged
 from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
 from sybline.state_machine.replies import Delivery, Reason, Rejected
-from sybline.state_machine.versions import RESUMED_WORKERS
 from sybline.util.tasks import ignore
 
 log = structlog.get_logger(__name__)
 
-# Before state version 4, the ack timeout must end a minute before the longest life of a lease (L-5).
-_ACK_TIMEOUT_S_BEFORE_V4: Final = limits.LEASE_RENEWAL_MS_MAX / 1000 - 60
 _LOST_QUEUE: Final = (Reason.QUEUE_NOT_FOUND, Reason.QUEUE_LOCKED)
 
 
@@ -232,7 +228,7 @@ class ChannelConsumers:
 
     def check_timeout(self, now_s: float) -> None:
         """Close the channel if a message is unacked for too long. Call this periodically."""
-        most_s = math.inf if self._context.renews_leases_while_connected else _ACK_TIMEOUT_S_BEFORE_V4
+        most_s = math.inf
         shortest_s = min([most_s, *(each.ack_timeout_s for each in self._open if each.consumer.unacked)])
         for owner, age_s in chain(self.tags.older_than(shortest_s, now_s), self._list_resumed_ages()):
             if age_s > (timeout_s := min(owner.ack_timeout_s, most_s)):
@@ -338,7 +334,7 @@ class ChannelConsumers:
     def _needs_drain(self, owner: AmqpConsumer) -> bool:
         """Before the state version has risen, the other members may be unable to resume the consumer."""
         cannot_move = self._context.is_stopping_alone or self._client.has_returned
-        has_successor = not cannot_move and self._client.machine().version >= RESUMED_WORKERS
+        has_successor = not cannot_move
         return not (owner.consumer.is_resumable and has_successor)
 
     def stop(self) -> None:

@@ -25,7 +25,6 @@ from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.permissions.privileges import MOVE_MESSAGES
 from sybline.state_machine.replies import Rejected
-from sybline.state_machine.versions import MOVED_MESSAGES, NUMBERED_PUBLISHES
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
 _UNNUMBERED: Final[tuple[bytes, int]] = b"", 0
@@ -217,10 +216,10 @@ class ContentReader:
         self._delivery_options, has_copies = NO_DELIVERY_OPTIONS, False
         if "headers" in values or "priority" in values or "expiration" in values:
             headers = decode_table(values.get("headers", b""))
-            if ORIGIN_HEADER in headers and self._client.machine().version >= MOVED_MESSAGES:
+            if ORIGIN_HEADER in headers:
                 self._read_migrated_properties(values, headers)
                 return
-            if SEQUENCE_HEADER in headers and self._client.machine().version >= NUMBERED_PUBLISHES:
+            if SEQUENCE_HEADER in headers:
                 properties = self._take_sequence(values, headers)
             self._delivery_options = read_delivery_options(values, headers)
             has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(

@@ -19,7 +19,6 @@ from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import AmqpError, Failure, ReplyCode
 from sybline.service.call import Call, Context
 from sybline.service.member import MemberServices
-from sybline.state_machine import versions
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.tasks import retrieve_exception
 from sybline.util.turn_budget import ConnectionWorkQueue
@@ -55,11 +54,6 @@ class AmqpContext:
         self.releasing: dict[bytes, asyncio.Task[None]] = {}  # By member process; see `dead_members`.
         # Callbacks of consumers for the deletion of their queue, by its key and number.
         self.queue_watchers: dict[tuple[QueueKey, int], set[Callable[[], None]]] = {}
-
-    @property
-    def renews_leases_while_connected(self) -> bool:
-        """Return whether the cluster renews a lease for as long as its connection lives (L-5)."""
-        return self.machine().version >= versions.ENDLESS_CONNECTION_LEASES
 
 
 class _PeerContext:

@@ -15,7 +15,6 @@ from sybline.delivery.consumers import RENEW_S
 from sybline.errors import SyblineError, Unreachable
 from sybline.service.amqp_model import exchanges
 from sybline.service.context import ApiContext
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, CloseSession, KeepExchange, Unsubscribe
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -72,9 +71,8 @@ async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes
     if (
         connection := api_context.machine().connection_of(holder)
     ) is not None:  # This requeues its unacked messages first.
-        is_blamed = api_context.machine().version < versions.MEMBER_LOSSES
         await api_context.log.propose(
-            CloseSession(Caller(connection.user, connection.session), is_broken=is_blamed), deadline_s=deadline_s
+            CloseSession(Caller(connection.user, connection.session), is_broken=False), deadline_s=deadline_s
         )
     if holder in api_context.machine().subscribed_consumers(queue):
         await api_context.log.propose(Unsubscribe(queue, holder, 0), deadline_s=deadline_s)
@@ -115,7 +113,7 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
 def _may_be_auto_deleted(client: Client, exchange: str) -> bool:
     api_context = client.context.api_context
     lapsed_ms = api_context.log.now_ms() + limits.SUBSCRIPTION_MS
-    if api_context.machine().version < KeepExchange.since or not client.vhost().may_auto_delete(exchange, lapsed_ms):
+    if not client.vhost().may_auto_delete(exchange, lapsed_ms):
         return False
     view = api_context.log.membership()
     peers = {each.info.id for each in view.members if each.connected} - {view.member}

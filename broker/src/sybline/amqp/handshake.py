@@ -30,7 +30,6 @@ from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
-from sybline.state_machine.versions import JOB_DEFAULTS, JOB_HISTORY, KEY_EXPIRY, MOVED_MESSAGES, NUMBERED_PUBLISHES
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _CAPABILITIES: Final = (
@@ -65,11 +64,11 @@ def build_connection_start(context: AmqpContext, *, has_certificate: bool) -> me
         "platform": "Python",
         "cluster_name": context.api_context.cluster_id,
         "capabilities": dict.fromkeys(_CAPABILITIES, True)
-        | {ORIGIN_HEADER: context.machine().version >= MOVED_MESSAGES}
-        | {KEY_EXPIRY_CAPABILITY: context.machine().version >= KEY_EXPIRY}
-        | {SEQUENCE_HEADER: context.machine().version >= NUMBERED_PUBLISHES}
-        | {JOB_HISTORY_CAPABILITY: context.machine().version >= JOB_HISTORY}
-        | {JOBS_CAPABILITY: context.machine().version >= JOB_DEFAULTS},
+        | {ORIGIN_HEADER: True}
+        | {KEY_EXPIRY_CAPABILITY: True}
+        | {SEQUENCE_HEADER: True}
+        | {JOB_HISTORY_CAPABILITY: True}
+        | {JOBS_CAPABILITY: True},
     }
     external = b" EXTERNAL" if has_certificate and context.api_context.certificates is not None else b""
     return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN" + external, b"en_US")

@@ -49,8 +49,7 @@ async def wait_for_stale_exclusive_lock(client: Client, queue: QueueKey) -> None
 
 async def take_over_queue(client: Client, queue: QueueKey, former: bytes) -> None:
     """Take an exclusive queue from another connection of the same worker (T-16). The caller then checks the lock."""
-    if client.machine().version >= TakeOverQueue.since:
-        await client.propose(TakeOverQueue(client.login, name_of(queue), former))
+    await client.propose(TakeOverQueue(client.login, name_of(queue), former))
 
 
 async def wait_for_stale_consumer_locks(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:

@@ -14,7 +14,6 @@ from sybline.amqp.drain_reports import DrainReports
 from sybline.errors import SyblineError
 from sybline.membership.quorums import majority_of
 from sybline.replication.calls.stop_verdict import list_fit_voters
-from sybline.state_machine.versions import RESUMED_WORKERS
 
 log = structlog.get_logger(__name__)
 
@@ -48,8 +47,6 @@ class MajorityHold:
 
     async def wait(self, within_s: float) -> None:
         """Wait until the jobs have ended, or the majority does not depend on this member. `announce_exit` must run."""
-        if self._context.machine().version < RESUMED_WORKERS:  # Each member waits for its own jobs.
-            return
         began_ms = self._log.now_ms()
         try:
             async with asyncio.timeout(within_s):

@@ -79,21 +79,16 @@ class Transaction:
         """Carry out as much of the postponed acks as the message can see."""
         machine, targets = self._client.machine(), route(self._client, (message,))
         keyed = [each for each in self._with_keys if each.consumer.key in targets]
-        can_free_keys = machine.version >= FreeUniqueKeys.since
         needed = [
             (owner, verdict)
             for owner, verdict in self._postponed
             if machine.shares_state(queue := owner.consumer.key, targets, is_ack=True)
-            and (
-                verdict == "requeue"
-                or machine.ack_frees_needed_room(queue, added)
-                or (owner in keyed and not can_free_keys)
-            )
+            and (verdict == "requeue" or machine.ack_frees_needed_room(queue, added))
         ]
         if needed or keyed:
             await self._intake.wait_while_blocked()  # The message must be able to follow at once.
             await self._settle(needed, has_failed)
-        if can_free_keys and not has_failed():
+        if not has_failed():
             for owner in keyed:
                 await self._free_keys(owner)
 

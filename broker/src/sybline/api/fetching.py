@@ -23,7 +23,7 @@ from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
-from sybline.state_machine.commands import Caller, LeaseMessages, Nack
+from sybline.state_machine.commands import Caller, LeaseMessages
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.replies import Delivery, Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -142,7 +142,7 @@ class Fetcher:
     def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> Awaitable[bytes]:
         """Lease the ready messages, and return the encoded response."""
         # Before that state version, every fetch is treated as a retry.
-        repeats = is_repeated and self._machine().version >= LeaseMessages.fields_since["repeated"]
+        repeats = is_repeated
         fetch = Fetch(self._multiplexer, self._build_lease(call, queue, amount, repeats=repeats))
         fetch.submit(call.remaining_s())
         return self._deliver(call, queue, fetch, is_repeated=is_repeated)
@@ -152,7 +152,7 @@ class Fetcher:
 
         If it does not, they stay leased, and the session's next fetch returns them.
         """
-        return self._machine().version >= Nack.fields_since["undelivered"]
+        return True
 
     async def _deliver(self, call: Call, queue: str, fetch: Fetch, *, is_repeated: bool) -> bytes:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""

@@ -2,7 +2,6 @@
 
 import re
 import warnings
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -41,10 +40,6 @@ class NameSet:
     def covers_prefix(self, prefix: str) -> bool:
         """Return whether the set contains all names that begin with the prefix."""
         return any(prefix[:length] in self.prefixes for length in range(len(prefix) + 1))
-
-    def with_names(self, names: Iterable[str]) -> "NameSet":
-        """Return this set with more names."""
-        return NameSet(self.names.union(names), self.prefixes)
 
 
 def compile_expression(expression: str) -> re.Pattern[bytes] | None:

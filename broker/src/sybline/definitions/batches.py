@@ -12,7 +12,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from sybline import limits
-from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, POLICY_SECTIONS, Change, Definitions
+from sybline.definitions.model import POLICY_SECTIONS, Change, Definitions
 from sybline.definitions.steps.order import plan_steps
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
 from sybline.queue_options import QueueOptions
@@ -98,7 +98,7 @@ async def plan_calls(current: Definitions, changes: Iterable[Change]) -> list[Ch
         group = [*grouped]
         for request in (each.request for each in group if isinstance(each.request, vhosts_pb2.PutVhostRequest)):
             shares[request.name] = request.limits.max_share
-        if is_content and _list_queues(current, vhost) and current.state_version >= DEFINITIONS_SINCE:
+        if is_content and _list_queues(current, vhost):
             calls += await _plan_vhost_calls(current, vhost, group, shares.get(vhost or current.default_vhost))
         else:
             calls += group  # Without a queue, there is no message to lose.
@@ -116,7 +116,7 @@ async def _plan_vhost_calls(
         for request in (each.request for each in creations if isinstance(each.request, queues_pb2.DefineQueueRequest)):
             queues |= {request.name, request.name + limits.DEAD_LETTER_SUFFIX * request.dead_letters}
         policies = (build_policy(each, *entry) for each in POLICY_SECTIONS for entry in getattr(level, each).items())
-        if current.state_version >= BATCHES_SINCE and await fits_batch(switches, queues, policies, max_share):
+        if await fits_batch(switches, queues, policies, max_share):
             switches = [build_batch(switches)]
         else:
             switches = [replace(each, vhost=vhost) for each in await plan_steps(level, switches, creations + removals)]
@@ -125,14 +125,9 @@ async def _plan_vhost_calls(
 
 def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
     """Yield the dry runs that report what a plan does to the existing queues."""
-    if current.state_version >= DEFINITIONS_SINCE:
-        for vhost, group in groupby(
-            (each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost
-        ):
-            if queues := _list_queues(current, vhost):
-                yield from build_dry_runs(
-                    merge_queue_changes(each for each in group if _belongs_in_batch(each, queues))
-                )
+    for vhost, group in groupby((each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost):
+        if queues := _list_queues(current, vhost):
+            yield from build_dry_runs(merge_queue_changes(each for each in group if _belongs_in_batch(each, queues)))
 
 
 def _changes_vhost_contents(change: Change) -> bool:

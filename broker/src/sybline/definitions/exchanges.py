@@ -8,7 +8,6 @@ from sybline.conventions.exchange_kinds import kind_to_proto
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
-    DEFINITIONS_SINCE,
     EXCHANGE_RECORD,
     HASH_KEYS,
     TEMPORARY,
@@ -126,7 +125,7 @@ def diff_declaration_fields(has: Definition, exchange: Definition) -> list[str]:
 
 def check_declaration_fields_supported(current: Definitions, wanted: Definitions) -> None:
     """Raise InvalidDefinitions if old members would ignore an exchange's durable, auto_delete, delayed or arguments."""
-    for level in (wanted, *wanted.vhosts.values()) if current.state_version < DEFINITIONS_SINCE else ():
+    for level in ():
         for name, exchange in level.exchanges.items():
             if keys := diff_declaration_fields({}, exchange):
                 raise InvalidDefinitions(

@@ -61,9 +61,7 @@ _CLAIMED_SECTIONS: Final[dict[str, str]] = {
 # State versions.
 EXCHANGES_SINCE: Final = 3
 VHOSTS_SINCE: Final = 4  # The same for policies, tags, routing by headers, and the new names of limits in exports.
-BOTH_SPELLINGS_SINCE: Final = 5  # Earlier members reject a file that has both names of a limit.
 DEFINITIONS_SINCE: Final = 5  # Members store the type, arguments and defaults of a queue, and the EXCHANGE_RECORD.
-BATCHES_SINCE: Final = 6  # Several changes can take effect together.
 SIDES: Final = ("producers", "consumers")  # of an access list
 GROUPS: Final = "groups"  # In the entry of a queue: the options of single groups, by their names.
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
@@ -218,12 +216,10 @@ class Definitions:
         """
         defined: dict[str, Definition] = {}
         managers = dict(self.managers)
-        has_record = self.state_version >= DEFINITIONS_SINCE
         for each in exchanges:
             if each.auto_delete:
                 managers["exchanges", each.name] = DECLARER
-            if has_record or not each.auto_delete:
-                defined[each.name] = build_exchange_entry(each, has_record=has_record)
+            defined[each.name] = build_exchange_entry(each, has_record=True)
         for binding in bindings:
             fields = {
                 "routing_key": binding.routing_key,
@@ -250,13 +246,9 @@ class Definitions:
             name: rights | ({"expressions": self.expressions[name]} if name in self.expressions else {})
             for name, rights in self.roles.items()
         }
-        if self.state_version < VHOSTS_SINCE:
-            spelling = "old"
-        elif spelling == "both" and self.state_version < BOTH_SPELLINGS_SINCE:
-            spelling = "new"
         values = {name: _export_setting(value) for name, value in self.settings.items()}
         settings = rename_limits_for_export(values, spelling, SETTINGS_PREFIX)
-        inactive = self.inactive_tags if self.state_version >= DEFINITIONS_SINCE else {}
+        inactive = self.inactive_tags
         users = {
             name: user | ({"inactive_tags": sorted(inactive[name])} if name in inactive else {})
             for name, user in self.users.items()
@@ -393,7 +385,7 @@ def _is_declared_durable(queue: queues_pb2.Queue, state_version: int) -> bool:
     """Return whether an auto-delete queue was declared durable, as provisioning tools do."""
     is_temporary = queue.options.exclusive or queue.dead_letter_queue or queue.name.startswith("amq.")
     is_durable = bool(queue.definition.type) and queue.definition.durable
-    return state_version >= DEFINITIONS_SINCE and is_durable and not is_temporary
+    return is_durable and not is_temporary
 
 
 def _find_temporary_queues(queues: Iterable[queues_pb2.Queue]) -> set[str]:
@@ -408,7 +400,7 @@ def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition
         "routing_keys": [*queue.routing_keys],
         **QueueOptions.from_queue(queue).to_keys(),
     }
-    if state_version >= DEFINITIONS_SINCE and queue.routing_keys and not queue.dead_letters_of:
+    if queue.routing_keys and not queue.dead_letters_of:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
             del defined["overflow"]  # It is the default, which the entry would otherwise make explicit.
         defined |= _build_option_sources(queue.definition)

@@ -20,7 +20,6 @@ from sybline.definitions.model import (
     EXCHANGES_SINCE,
     SECTIONS,
     VHOST_SECTIONS,
-    VHOSTS_SINCE,
     Definitions,
     InvalidDefinitions,
     VhostApiCall,
@@ -44,11 +43,7 @@ async def fetch_definitions(call: VhostApiCall, *, password_hashes: bool = False
     settings = await call("ListSettings", admin_pb2.ListSettingsRequest())
     defined = definitions_from_responses(queues, roles.roles, users, settings)
     await add_group_exceptions(call, defined, queues)
-    # Before these versions it has no such objects, and the member may not know the calls.
-    if defined.state_version >= EXCHANGES_SINCE:
-        defined = await _add_exchanges(call, defined)
-    if defined.state_version < VHOSTS_SINCE:
-        return defined
+    defined = await _add_exchanges(call, defined)
     me = await call("Accounts.WhoAmI", accounts.WhoAmIRequest())
     with_users = {name for user in users.users for name in user.vhosts}
     empty_roles = {role.name for role in roles.roles if not role.rights}

@@ -4,11 +4,10 @@ import json
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.client.declarations import JOBS_SINCE, build_zero_max_messages_request
+from sybline.client.declarations import build_zero_max_messages_request
 from sybline.definitions.groups import plan_groups
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
-    DEFINITIONS_SINCE,
     GROUPS,
     LIMIT_NAMES,
     OWNER_LIMITS,
@@ -61,19 +60,18 @@ def _plan_ordinary_queue(
     has, given = current.queues.get(name), wanted.queues[name]
     if has is not None and has.get("dead_letters"):
         given = {"dead_letters": True, **given}  # A command may have added it.
-    elif has is not None and given.get("dead_letters") and current.state_version >= JOBS_SINCE:
+    elif has is not None and given.get("dead_letters"):
         request = queues_pb2.ConfigureQueueRequest(name=name, dead_letters=True)
         yield Change(f"dead-letter queue of queue {name}", "Queues.ConfigureQueue", request)
         has = {**has, "dead_letters": True}
     definition = _desired_definition(name, given, has or {}, defaults)
     queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
     queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
-    is_stored = current.state_version >= DEFINITIONS_SINCE
     if has is None:
-        yield from _plan_queue_creation(name, queue, definition if is_stored or definition.type else None)
+        yield from _plan_queue_creation(name, queue, definition)
     else:
         keeps_pause = not queue_request_from_entry(given).specifies_paused
-        yield from _plan_queue_update(name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause)
+        yield from _plan_queue_update(name, has, queue, definition, keeps_pause=keeps_pause)
     yield from plan_groups(name, has or {}, queue)
     if wanted.queues[name].get("dead_letters"):
         yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)

@@ -87,8 +87,6 @@ class ConfigurationApplier:
         machine, file = self._machine(), self._definitions
         if file is None:
             return ""
-        if machine.version < AdoptSettings.since:
-            return "some members run an earlier version of Sybline; `sybline members list` names them"
         applied = machine.settings.adopted.get(_KEY)
         if applied == file.sha256:
             return ""
@@ -102,7 +100,7 @@ class ConfigurationApplier:
         while True:
             await asyncio.sleep(LOOK_S)
             status = self._log.status()
-            if status.role != "leader" or not status.ready or self._machine().version < AdoptSettings.since:
+            if status.role != "leader" or not status.ready:
                 continue
             try:
                 await self._propose_settings(self._settings.local_values_to_replicate())

@@ -31,11 +31,6 @@ def check_vhosts(current: Definitions, wanted: Definitions) -> None:
     Raises:
         InvalidDefinitions: the members are too old for virtual hosts, or the file describes the default one twice.
     """
-    if wanted.vhosts and current.state_version < VHOSTS_SINCE:
-        raise InvalidDefinitions(
-            "vhosts are not supported while some members run an earlier version of Sybline; "
-            "`sybline members list` names them"
-        )
     default = wanted.vhosts.get(current.default_vhost)
     if default is not None and default.sections:
         raise InvalidDefinitions(

@@ -86,7 +86,7 @@ class Batcher:
         batches, self._batches = self._batches, []
         self._open.clear()
         for batch in batches:
-            if len(batch.commands) > 1 and version >= self._kind.since:
+            if len(batch.commands) > 1:
                 if self._kind is EnqueueBatch:
                     batch.sort_by_destination()
                 self._propose(add, self._kind(tuple(batch.commands)), batch.deadline_s, batch.callbacks)

@@ -366,7 +366,7 @@ class Consumer:
         has_effect = ending is Ending.UNSTORED or getattr(
             machine.lease_scheduling_info(self.key), "is_throttled", False
         )
-        if has_effect and self.uses_leases and self._has_session and machine.version >= MarkEnding.since:
+        if has_effect and self.uses_leases and self._has_session:
             self._endings[position] = self._endings.get(position, Ending.USUAL) | ending
 
     def _take_endings(self, commands: Sequence[Ack | Nack | Reject]) -> list[MarkEnding]:
@@ -416,8 +416,7 @@ class Consumer:
         self._others.clear()
         ranges = len(acked) + sum([len(each.ranges) for each in commands])
         if acked:
-            is_final = self._machine().version >= Ack.fields_since["is_final"]
-            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, is_final))
+            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, True))
         if commands:
             marks = self._take_endings(commands) if self._endings else ()
             weighed = [part for command in (*marks, *commands) for part in self._split_commands(command)]

@@ -13,7 +13,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from sybline import limits
-from sybline.auth.tokens import hash_token, new_consumer_id, new_token
+from sybline.auth.tokens import new_consumer_id
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
@@ -28,10 +28,8 @@ from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
     Caller,
     CloseSession,
-    LeaseMessages,
     OpenIdentitySession,
     OpenSession,
-    Renew,
     RenewAll,
     RenewSubscriptions,
     ResumeConsumer,
@@ -86,12 +84,8 @@ class Consumers:
         """
         self._multiplexer.room.admit("consumers")
         holder = Caller(login.principal, self.new_id(id_prefix))
-        has_session = self._machine().version < LeaseMessages.fields_since["login"]
-        if not has_session:
-            # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
-            await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
-        elif (rejected := await self._open_session(holder, queue)) is not None:
-            return rejected
+        # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
+        await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         if (rejected := self.counts.check_share(login.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
             return rejected
         if holder.consumer in self._open:  # The client has repeated the number of an attempt to resume.
@@ -99,7 +93,7 @@ class Consumers:
         subscribes = is_sole or self._machine().tracks_consumers(login.queue_key(queue))
         if not subscribes and (rejected := self._machine().check_fetch(login.queue_key(queue))) is not None:
             return rejected
-        consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
+        consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, False, subscription), on_change)
         self._multiplexer.scheduler.adjust_consumer_count(login.queue_key(queue), 1)
         self.counts.add(login.vhost, 1)
         if subscribes:
@@ -134,16 +128,6 @@ class Consumers:
         shared = self._slots.setdefault((consumer.login.principal, name), SharedCredit())
         consumer.share_credit(shared)
         return shared
-
-    async def require_timeouts(self) -> None:
-        """Wait until the cluster supports a consumer's own timeout.
-
-        Raises:
-            SyblineError: there is no leader, or some members are too old.
-        """
-        if self._machine().version < RenewAll.fields_since["timeouts_ms"]:
-            nobody = RenewAll(self._process, b"", b"", LEASE_MS, timeouts_ms=((b"", LEASE_MS),))
-            await self._log.propose(nobody, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
 
     def count_near_timeout(self) -> Counter[QueueKey]:
         """Return how many of this member's consumers are about to lose a message to their timeout, by queue (L-11)."""
@@ -218,24 +202,6 @@ class Consumers:
             self._subscribing.discard(command.consumer)
             if not consumer.is_subscribed:  # If it has subscribed after all, the next renewal ends that.
                 self.close(consumer, _ignore_outcome, is_broken=True)
-        return reply if isinstance(reply, Rejected) else None
-
-    async def _open_session(self, holder: Caller, queue: str) -> Rejected | None:
-        """Open a consumer's session before its first lease, as state version 2 requires.
-
-        The session's token is random, and is never given to a client.
-        """
-        deadline_s = limits.CALL_DEADLINE_S_DEFAULT
-        if self._machine().version < Renew.since:  # This waits for the version, or names the members that are too old.
-            await self._log.propose(Renew(holder, queue, LEASE_MS), deadline_s=deadline_s)
-        credential = self._machine().credential(holder.user)
-        epoch = 0 if credential is None else credential.epoch  # If the user was deleted, the command is rejected.
-        command = OpenSession(holder.user, epoch, hash_token(new_token()), holder.consumer, limits.STREAM_SESSION_MS)
-        try:
-            reply = await self._log.propose(command, deadline_s=deadline_s)
-        except asyncio.CancelledError:
-            self._multiplexer.submit(CloseSession(holder), _ignore_outcome)
-            raise
         return reply if isinstance(reply, Rejected) else None
 
     def unsubscribe(self, consumer: Consumer, on_done: OnOutcome) -> None:
@@ -363,10 +329,7 @@ class Consumers:
                 held.append((holder.consumer, 0))
             elif holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last lease command.
                 self._multiplexer.submit(CloseSession(holder), _ignore_outcome, weight=ranges)
-            elif machine.version < RenewAll.since:
-                renew = Renew(holder, self._open[holder.consumer].queue, LEASE_MS)
-                self._multiplexer.submit(renew, _ignore_outcome, RENEW_S)
-            elif ranges > BATCH_WEIGHT_MAX and machine.version >= RenewAll.fields_since["end_key"]:
+            elif ranges > BATCH_WEIGHT_MAX:
                 consumer = holder.consumer
                 intervals = split_by_keys(machine.leased_keys(self._open[consumer].key, consumer))
                 renewals += [self._build_renewal([consumer], *keys) for keys in intervals]

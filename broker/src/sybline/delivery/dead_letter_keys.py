@@ -16,11 +16,9 @@ from sybline import limits
 from sybline.errors import SyblineError
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.interface import ReplicatedLog
-from sybline.state_machine import versions
 from sybline.state_machine.batches import entry_as_single_publish
 from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.metadata.header_values import without_cc_routing
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.routing import RoutingMetadataIndex
 
@@ -70,7 +68,7 @@ async def _read_keys(
             number = position % limits.BATCH_MESSAGES_MAX
             if (routing := routing_index.routing_metadata_of(number, size_bytes=1)) is not None:
                 _, headers = next(header_rows.header_runs(number, 1))
-                headers = headers if version >= versions.COPIES_TRAVEL_TOGETHER else without_cc_routing(headers)
+                headers = headers
                 found.append((key, routing.routing_key, headers))
                 if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:
                     return tuple(found)

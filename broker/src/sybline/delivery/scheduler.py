@@ -221,7 +221,7 @@ class LeaseScheduler:
         ):
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
-        if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
+        if supply is None or demand.in_flight:
             return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
         self._announce_consumers_if_due(demand, supply.delivered, machine)
 
@@ -248,7 +248,7 @@ class LeaseScheduler:
             self._schedule_if_messages_ready(demand, self._machine())
 
     def _announce_consumers_if_due(self, demand: _QueueConsumers, delivered: int, machine: StateMachine) -> None:
-        priority = demand.takers.top_priority() if machine.version >= AnnouncePriority.since else 0
+        priority = demand.takers.top_priority()
         due_ms = demand.fair_share.announcement_due_ms(delivered, priority)
         if due_ms is not None and due_ms <= machine.now_ms:
             demand.fair_share.record_announcement(delivered, machine.now_ms, priority)

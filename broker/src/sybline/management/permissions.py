@@ -13,7 +13,6 @@ from sybline.management.errors import ManagementError, not_found
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.errors import CallError
 from sybline.service.permissions import HIDDEN_TOPICS
-from sybline.state_machine import versions
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.commands import Expressions
 from sybline.state_machine.permissions.actions import Action
@@ -126,8 +125,7 @@ async def _enter_vhost_for_put(request: ManagementRequest) -> ManagementRequest:
 async def set_permissions(request: ManagementRequest, user: str, body: PermissionsBody) -> bool:
     """Replace the permissions of a user in the request's virtual host, and return whether it had none."""
     expressions = Expressions(body.configure, body.write, body.read)
-    is_evaluated = request.machine.version >= versions.EVALUATED_PERMISSIONS
-    change = request.permissions.set_permissions if is_evaluated else request.permissions.emulate_permissions_with_role
+    change = request.permissions.set_permissions
     try:
         return not await change(request.call, user, expressions)
     except CallError as error:

@@ -15,7 +15,7 @@ from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import forbidden
 from sybline.service.errors import TrustedText, escape
 from sybline.service.validation import check_metadata_size, check_password, check_user_name
-from sybline.state_machine import commands, versions
+from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
@@ -71,7 +71,7 @@ def export_user(request: ManagementRequest, name: str) -> Json | None:
     Importing such tags would grant privileges that the user does not have now.
     """
     shown, user = user_to_json(request, name), request.names.user(name)
-    if shown is None or user is None or request.machine.version < versions.EVALUATED_PERMISSIONS:
+    if shown is None or user is None:
         return shown
     return shown | {"tags": [each for each in shown["tags"] if each == ADMINISTRATOR or each not in user.inactive_tags]}
 
@@ -124,8 +124,6 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     for action in SET_PASSWORD_NEEDS:
         await request.authorize(action)
     await request.catch_up()
-    if request.machine.version < commands.SetUserTags.since:
-        raise ManagementError(400, "creating or updating users needs all members to be upgraded")
     is_root, was_root = _should_have_root_role(request, name, tags), request.names.may(name, ACT_AS_ROOT)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
@@ -133,12 +131,11 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
         await accounts.create_user(call, name, password)
     if is_root != was_root:
         await (accounts.assign_role if is_root else accounts.unassign_role)(call, name, ROOT)
-    are_active = request.machine.version >= versions.EVALUATED_PERMISSIONS
-    if (tags, are_active) != (((), False) if user is None else (user.tags, user.has_active_tags)):
+    if (tags, True) != (((), False) if user is None else (user.tags, user.has_active_tags)):
         await accounts.set_tags(call, name, tags)
     if user is not None and password is not None:  # Last, because it may end the caller's own session.
         # Nobody can tell whether a hash with another salt is of the same password (U-7).
-        keeps_sessions = imported is not None and request.machine.version >= versions.REPLACED_HASHES
+        keeps_sessions = imported is not None
         await accounts.set_password(call, name, password, keeps_sessions=keeps_sessions)
     return user is None
 
@@ -151,7 +148,7 @@ def _should_have_root_role(request: ManagementRequest, name: str, tags: tuple[st
     """
     machine = request.machine
     was_root = request.names.may(name, ACT_AS_ROOT)
-    is_root = ADMINISTRATOR in tags and (was_root or machine.version < versions.EVALUATED_PERMISSIONS)
+    is_root = ADMINISTRATOR in tags and was_root
     # Apply would reject only a later step. Besides, comparing passwords would let the caller guess that of ROOT.
     if (is_root or was_root) and not request.may(ACT_AS_ROOT):
         raise forbidden(Action.ASSIGN_ROLE, ROOT)

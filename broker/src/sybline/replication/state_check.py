@@ -177,11 +177,7 @@ class StateCheck:
     def _broadcast(self, message: DigestRequest | DigestReport, extended: WitnessReport | None = None) -> None:
         """Send a message to all peers that can read it, or `extended` to those that can read that."""
         for peer in self._node.others:
-            supported = self._wire.max_supported_state_version(peer)
-            if extended is not None and supported >= versions.WITNESS_REPORTS:
-                send_message(self._wire, peer, extended)
-            elif supported >= versions.INTEGRITY_CHECKS:
-                send_message(self._wire, peer, message)
+            send_message(self._wire, peer, extended or message)
 
     def _end_round(self) -> None:
         """Finish a comparison round, and report any mismatch. A differing slice is rechecked until it matches."""

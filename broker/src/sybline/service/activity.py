@@ -26,7 +26,6 @@ from sybline.delivery.exchange_traffic import ExchangeKey, ExchangeTraffic
 from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.state_machine import versions
 
 CHANNELS_LISTED_MAX: Final = 100  # The limit is per connection, so that its report fits into one peer message.
 _TICK_S: Final = 0.5  # A new leader gets the reports after this time at most.
@@ -131,8 +130,6 @@ class ActivityDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        if self._machine().version < versions.ACTIVITY_REPORTS:
-            return
         await self._sync_last_backup(REPORT_INTERVAL_S)
         for note in encode_report_notes(self._list_reports()):
             await self._ask_leader(note, REPORT_INTERVAL_S)
@@ -150,10 +147,9 @@ class ActivityDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        if self._machine().version >= versions.ACTIVITY_REPORTS:
-            member = self._log.status().member
-            for note in encode_report_notes((key, member, value) for key, value in values.items()):
-                await self._ask_leader(note, deadline_s)
+        member = self._log.status().member
+        for note in encode_report_notes((key, member, value) for key, value in values.items()):
+            await self._ask_leader(note, deadline_s)
 
     async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
         if self._log.status().role != "leader":
@@ -196,7 +192,7 @@ class ActivityDirectory:
     async def query_values(self, keys: list[bytes], remaining_s: Callable[[], float]) -> list[list[bytes]]:
         """Return the values that members have reported for these keys. Some are missing if members are too old."""
         found: list[list[bytes]] = []
-        while len(found) < len(keys) and self._machine().version >= versions.ACTIVITY_REPORTS:
+        while len(found) < len(keys):
             note = encode_query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))
             if not (values := decode_query_response(await self._ask_leader(note, remaining_s()))):
                 break

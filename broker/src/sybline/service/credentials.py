@@ -207,8 +207,7 @@ class Credentials:
         is_wanted = self._hasher.is_outdated(credential.password) and not self._machine().user_owner(
             credential.username
         )
-        is_known = self._machine().version >= RenewPasswordHash.since  # All members support the command.
-        if is_wanted and is_known:
+        if is_wanted:
             self._to_renew.setdefault(credential.username, (credential, password))
             if self._renewal is None or self._renewal.done():
                 self._renewal = asyncio.create_task(self._rehash_pending(), name="renew password hashes")

@@ -13,7 +13,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import structs
 
-from sybline import limits
 from sybline.queue_options import (
     BY_NAME,
     FLOW_OPTIONS,
@@ -28,12 +27,11 @@ from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
     read_flow_keys,
 )
-from sybline.queue_options.job_limits import LIMITS_TOO_NEW, read_job_limits
+from sybline.queue_options.job_limits import read_job_limits
 from sybline.queue_options.rates import RATE_PREFIXES, Rate
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.validation import check_dead_letter_target, check_queue_name
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AddDeadLetterQueue,
     AnyCommand,
@@ -45,7 +43,6 @@ from sybline.state_machine.commands import (
     SetJobDefaults,
 )
 from sybline.state_machine.declared import arguments
-from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.declared.stored_options import (
@@ -85,10 +82,6 @@ class QueueDeclarations:
     def _find_queue(self, name: str) -> QueueStats | None:
         return self._machine().queue(self._caller.queue_key(name))
 
-    @property
-    def _supports_definitions(self) -> bool:
-        return self._machine().version >= versions.QUEUE_DEFINITIONS
-
     async def declare(self, name: str, key: str, request: QueueRequest, *, retry_limit: int | None = None) -> AnyReply:
         """Create a queue, or check that it is as requested. The reply may be a rejection.
 
@@ -113,16 +106,10 @@ class QueueDeclarations:
         return await self._propose(self._build_declare_command(name, key, StoredOptions(config, features), definition))
 
     def _build_definition(self, request: QueueRequest) -> QueueDefinition:
-        definition, version = request.to_definition(self._settings.queue_defaults()), self._machine().version
+        definition = request.to_definition(self._settings.queue_defaults())
         features = derive_options_without_policy(definition).features
         check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
-        if version < versions.WIDER_OPTIONS and request.arguments.get("x-dead-letter-routing-key") == "":
-            # Release 0.3.0 accepts the empty key, and keeps the message's.
-            definition = definition.with_options({"empty_dead_letter_routing_key": False})
-        timeout_ms = arguments.consumer_timeout_ms(request.arguments) or 0
-        if version < versions.ENDLESS_CONNECTION_LEASES and timeout_ms > limits.LEASE_RENEWAL_MS_MAX:
-            text = f"{arguments.CONSUMER_TIMEOUT} above one hour needs all members to be upgraded"
-            raise InvalidOption("arguments", text)
+        arguments.consumer_timeout_ms(request.arguments)  # It validates the argument.
         return definition
 
     def _build_declare_command(
@@ -130,9 +117,7 @@ class QueueDeclarations:
     ) -> DeclareQueue:
         features = None if own.features == DEFAULT_FEATURES else own.features  # Release 0.2.0 accepts only None.
         command = DeclareQueue(self._caller, name, key, features=features, **structs.asdict(own.config))
-        if definition is None or self._supports_definitions or definition.type == arguments.STREAM:
-            return structs.replace(command, definition=definition)
-        return structs.replace(command, declaration=write_legacy_declaration(definition))
+        return structs.replace(command, definition=definition)
 
     async def _redeclare(self, queue: QueueStats, key: str, request: QueueRequest) -> AnyReply:
         """Propose a redeclaration with all options, because a temporary queue may be gone when it is applied."""
@@ -160,9 +145,7 @@ class QueueDeclarations:
         """
         is_default = "overflow" not in dict(queue.declared.definition.options)
         is_reject = request.options.overflow == queue.declared.own.features.overflow == "reject"
-        return (
-            is_reject and is_default and self._supports_definitions and self._machine().queue_owner(queue.key) is None
-        )
+        return is_reject and is_default and self._machine().queue_owner(queue.key) is None
 
     async def reset_idle_expiry(self, queue: QueueStats) -> None:
         """Reset a queue's idle-expiry timer by redeclaring it (F-10), if the user has the permission.
@@ -184,7 +167,7 @@ class QueueDeclarations:
             CallError: the change was rejected.
         """
         is_independent = options.specified().keys() <= {*FLOW_OPTIONS, *UNIQUE_OPTIONS}
-        sends_change = is_independent and not is_batched and self._machine().version >= ChangeQueue.since
+        sends_change = is_independent and not is_batched
         for _ in range(_CHANGE_ATTEMPTS_MAX):  # With the reply, this member has applied the conflicting change too.
             if (queue := self._find_queue(name)) is None:
                 raise queue_not_found(name)
@@ -228,14 +211,11 @@ class QueueDeclarations:
         queue = self._find_queue(name)
         QueueOptions(job_history_ms=history_ms).check()
         is_overridden = queue and history_ms and queue.declared.own.features.job_history_ms
-        is_too_early = self._machine().version < versions.JOB_HISTORY  # The other defaults must still apply.
-        if is_too_early or is_overridden or (queue and queue.default_history_ms == history_ms):
+        if is_overridden or (queue and queue.default_history_ms == history_ms):
             history_ms = None
         wanted = None if job_limits is None else read_job_limits(job_limits)
         if not replaces_limits(queue.job_limits if queue else None, wanted, keeps=keeps_limits):
             wanted, keeps_limits = None, False
-        elif self._machine().version < versions.JOB_LIMITS:
-            raise InvalidOption("job_limits", LIMITS_TOO_NEW)
         is_as_wanted = enabled and history_ms is None and wanted is None
         if (
             is_as_wanted
@@ -255,13 +235,10 @@ class QueueDeclarations:
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)
         command = self._build_change(queue, _apply_option_changes(own, wanted.specified()))
-        if self._supports_definitions:
-            # No default would replace an option of flow control, or one that the cluster does not have yet.
-            named = (name for name in options.specified() if name not in FLOW_OPTIONS)
-            explicit = tuple(name for name in named if BY_NAME[name].since <= self._machine().version)
-            command = structs.replace(command, explicit=explicit)
-        if self._machine().version < ConfigureQueue.fields_since["expected"]:
-            return command
+        # No default would replace an option of flow control, or one that the cluster does not have yet.
+        named = (name for name in options.specified() if name not in FLOW_OPTIONS)
+        explicit = tuple(name for name in named if BY_NAME[name].since <= self._machine().version)
+        command = structs.replace(command, explicit=explicit)
         expected = own.config.size, own.config.retry_limit, own.config.max_bytes, own.features
         return structs.replace(command, expected=expected)
 

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from sybline.conventions.exchange_kinds import AMQP_TYPES, DELAYED_KIND, DELAYED_TYPE, ExchangeKind
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, DeclareExchange
 from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hash_source_argument
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
@@ -64,7 +63,7 @@ class ExchangeRecord(NamedTuple):
 
         Arguments without an effect are omitted until no member runs release 0.4.0 or older.
         """
-        others = write_arguments(self.others) if state_version >= versions.EXCHANGE_ARGUMENTS else b""
+        others = write_arguments(self.others)
         named = self._replace(others={}).amqp_arguments
         return write_declaration({"durable": self.durable is not False, **named, "arguments": others or None})
 

@@ -29,7 +29,7 @@ def fit_to_memory(context: ApiContext, windows: AlarmWindows, command: AnyComman
         admit_session(context, command)
     elif not windows.has_alarm() or room.spare_bytes() > 0:
         return command
-    elif isinstance(command, Ack) and machine.version >= Ack.fields_since["is_final"]:
+    elif isinstance(command, Ack):
         return structs.replace(command, is_final=True)  # The record for a retry takes ten times what the ack frees.
     elif isinstance(command, DeclareQueue | DeclareExchange | Bind | AddBinding) and machine.would_change(command):
         if not _is_temporary(machine, command):

@@ -19,7 +19,6 @@ from sybline.errors import SyblineError
 from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.state_machine import versions
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import MINUTE_MS, WINDOW_MINUTES, Minute
 
@@ -115,8 +114,6 @@ class JobFigures:
         Raises:
             NoLeader: No leader responded in time.
         """
-        if self._machine().version < versions.JOB_FIGURES:
-            return
         self._end_minute_if_due()
         self._counter.tidy()
         members = set(self._list_members())

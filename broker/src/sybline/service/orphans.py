@@ -12,7 +12,6 @@ from sybline.state_machine.commands import ClaimOrphan
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.replies import Delivery, Moved
-from sybline.state_machine.versions import JOB_ENDINGS
 from sybline.util.error_texts import split_error
 
 
@@ -42,18 +41,13 @@ class OrphanClaims:
                 delivery = Delivery(letter.position, 1, letter.size_bytes, 0, 0)
                 read = self._bodies.read(target, [delivery], within_s=call.remaining_s())
                 if rows := [row async for each in read for row in each.rows]:
-                    return ClaimedOrphan(name, position, rows[0], _read_cause(letter) if self._can_release else None)
+                    return ClaimedOrphan(name, position, rows[0], _read_cause(letter))
         return None
 
     async def finish(self, call: Call, queue: str, position: int, *, is_stored: bool = True) -> None:
         """Forget an orphan whose failure is stored, or have it offered again."""
-        if is_stored or self._can_release:
-            command = ClaimOrphan(call.caller, queue, position, is_done=True, is_released=not is_stored)
-            await self._gate.execute(call, command)
-
-    @property
-    def _can_release(self) -> bool:
-        return self._api_context.machine().version >= JOB_ENDINGS
+        command = ClaimOrphan(call.caller, queue, position, is_done=True, is_released=not is_stored)
+        await self._gate.execute(call, command)
 
 
 def _read_cause(letter: PeekedMessage) -> str:

@@ -21,7 +21,6 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import check_credentials
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.reads.accounts import Credential
 from sybline.util.text import trim
@@ -51,9 +50,6 @@ class PasswordAuthenticator:
                 FAILED_PRECONDITION if some member is too old, or the implicit session was revoked too often.
         """
         credential = await self.authenticate(call, username, password)
-        if self._machine().version < versions.EXTERNAL_SESSIONS:
-            text = "password authentication needs all members to be upgraded; until then, log in and send the token"
-            raise call_error("FAILED_PRECONDITION", text, reason="NOT_SUPPORTED")
         caller = self._machine().caller_for_password_auth(credential)
         if caller is None:
             text = (

@@ -10,10 +10,8 @@ from contextlib import contextmanager
 from typing import Final
 
 import structlog
-from msgspec import structs
 
-from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, build_shared_role, might_contain_topic_permissions
-from sybline.auth.role_documents import write_role_document
+from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, might_contain_topic_permissions
 from sybline.service.accounts import AccountOperations
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -21,7 +19,6 @@ from sybline.service.error_mapping import unknown_user_error
 from sybline.service.errors import CallError, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_binding_key, check_user_name, translate_permission_regex_errors
-from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import check_permission_regexes, check_topic_regexes
 from sybline.state_machine.accounts.listing import ListedRole, ListedUser
 from sybline.state_machine.accounts.permission_admin import list_needed_actions
@@ -34,7 +31,6 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 log = structlog.get_logger(__name__)
 
 HIDDEN_TOPICS: Final = "HIDDEN_TOPIC_PERMISSIONS"  # The reason of an error.
-_ASSIGN_ATTEMPTS: Final = 3
 
 
 @contextmanager
@@ -77,9 +73,8 @@ class PermissionOperations:
             self._check_no_embedded_topic_permissions(call, user, roles)
         if roles:
             await self._gate.authorize(call, Action.UNASSIGN_ROLE)
-        is_supported = self._machine().version >= versions.EVALUATED_PERMISSIONS
         # This comes first, so that running clients are never denied.
-        if expressions != user.permissions.expressions or (roles and is_supported):
+        if expressions != user.permissions.expressions or roles:
             await self._accounts.change_user(call, command)
         if roles:
             await self._unassign_roles(call, name, roles)
@@ -129,30 +124,6 @@ class PermissionOperations:
                     "the topic permissions first, or clear the permissions first"
                 )
                 raise call_error("FAILED_PRECONDITION", text, role.name, reason=HIDDEN_TOPICS)
-
-    async def emulate_permissions_with_role(self, call: Call, name: str, expressions: Expressions) -> bool:
-        """Assign a role that approximates the permission regexes, while some member is too old to evaluate them."""
-        async with self._changing_roles:
-            user = await self._find_user(call, SetPermissions(call.caller, name, expressions))
-            earlier = self._find_permission_emulating_roles(user)
-            self._check_no_embedded_topic_permissions(call, user, earlier)
-            with translate_permission_regex_errors(name):
-                role = build_shared_role(expressions)
-            if replaced := [each for each in earlier if each.name != role.name]:
-                await self._gate.authorize(call, Action.UNASSIGN_ROLE)
-            raw = write_role_document(role.name, role.permissions)
-            for left in reversed(range(_ASSIGN_ATTEMPTS)):  # Another member may delete the role as unused in between.
-                await self._accounts.put_role(call, role.name, raw, role.permissions, structs.astuple(expressions))
-                with _ignore_concurrent_change(*([Reason.ROLE_NOT_FOUND] if left else [])):
-                    await self._accounts.assign_role(call, name, role.name)
-                    break
-            await self._unassign_roles(call, name, replaced)
-        if replaced:
-            await self.delete_unused_roles(call)
-        for note in role.notes:
-            vhost = self._api_context.vhost_name(call.caller.vhost)
-            log.warning("permissions_narrowed", username=name, vhost=vhost, role=role.name, how=note)
-        return bool(earlier)
 
     async def _unassign_roles(self, call: Call, user: str, roles: Iterable[ListedRole]) -> None:
         for role in roles:

@@ -12,7 +12,6 @@ from sybline.conventions.identities import CLIENT_NAME_KEY, RESUMABLE_KEY
 from sybline.membership.configuration import ClusterOrigin
 from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, call_error
-from sybline.state_machine import versions
 from sybline.state_machine.vhosts.names import QueueKey
 
 _MARK: Final = struct.Struct(">3Q")  # The cluster's UID, a log index, and the id of its term.
@@ -28,9 +27,8 @@ class HistoryMarks:
         self._log, self._machine = api_context.log, api_context.machine
 
     def issue(self) -> bytes:
-        """Return the mark of the last applied entry, or b"" while some member could not read it."""
-        if (machine := self._machine()).version < versions.HISTORY_MARKS:
-            return b""
+        """Return the mark of the last applied entry."""
+        machine = self._machine()
         index = machine.applied_index
         return _MARK.pack(self._log.configuration.cluster_uid, index, machine.term_id(index))
 
@@ -102,7 +100,7 @@ class HistoryMarks:
 
         Other clients may compare it. One that looks like ours gets a tag only after a fork, so no upgrade changes it.
         """
-        if self._machine().version < versions.HISTORY_MARKS or not _may_be_our_client(headers):
+        if not _may_be_our_client(headers):
             return number
         is_ours = headers.get(CLIENT_NAME_KEY) == ""  # Only our client sends an empty name.
         return self._tag << _NUMBER_BITS | number if is_ours or self.find_forks() else number
@@ -120,7 +118,7 @@ class HistoryMarks:
     def find_forks(self) -> list[tuple[int, int]]:
         """Return the last index before each history that has its own ids, and its UID, oldest first."""
         configuration = self._log.configuration
-        if not (origins := configuration.origins) or self._machine().version < versions.HISTORY_MARKS:
+        if not (origins := configuration.origins):
             return []
         uids = [*(each.cluster_uid for each in origins[1:]), configuration.cluster_uid]
         forks = zip(origins, uids, strict=True)

@@ -18,7 +18,6 @@ from sybline.auth.session_store import SessionStore, StoredSession, StoreUnreach
 from sybline.clock import Clock
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.errors import CallError, call_error, no_session
-from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
@@ -56,7 +55,7 @@ class ExternalStoreSessions:
     @property
     def is_in_use(self) -> bool:
         """Return whether new sessions are stored in Redis. That requires all members to support it."""
-        return self._machine().version >= versions.EXTERNAL_SESSIONS
+        return True
 
     async def close(self) -> None:
         """Close the connections to the store."""
@@ -71,8 +70,6 @@ class ExternalStoreSessions:
         Raises:
             CallError: UNAVAILABLE if the store does not respond and the token is not cached.
         """
-        if not self.is_in_use:
-            return None
         session = await self._find_session(token_hash)
         if session is None or session.ends_ms <= self._log.now_ms() or user not in (None, session.user):
             return None

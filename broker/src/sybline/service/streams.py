@@ -24,7 +24,6 @@ from sybline.service.errors import CallError, call_error, no_leader
 from sybline.service.gate import Gate
 from sybline.service.positions import offset_of_lost_history
 from sybline.service.validation import invalid
-from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, EndGracePeriods, OpenReader, ReleaseReader, SetLowDiskCaps
 from sybline.state_machine.declared.stream_starts import ReadOptions
@@ -116,18 +115,16 @@ class StreamOperations:
             return self._consumers.open_reader(caller, name, on_change, partial(StreamReader, start))
         stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
         token, offset = self._consumers.new_id(), stream.seek(options.start, self._log.now_ms())
-        is_renewed = self._machine().version >= versions.STANDBY_READERS
         command = OpenReader(
-            caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, is_renewed
+            caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, True
         )
         if resumption is not None:
             command = self._build_reconnect_command(command, stream, resumption)
         try:
             start = await self._claim_reader_name(command, options)
-        except SyblineError, asyncio.CancelledError:
-            if is_renewed:  # It may have got the name all the same.
-                release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
-                release_reader_name(self._multiplexer, release)
+        except (SyblineError, asyncio.CancelledError):
+            release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
+            release_reader_name(self._multiplexer, release)
             raise
         reader = self._consumers.open_reader(caller, name, on_change, partial(OffsetStoringReader, start))
         reader.begin(command.holder, may_stand_by=may_stand_by)

@@ -27,8 +27,6 @@ from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.steps.cleanup import plan_cleanup, plan_unused_exchange_deletions
 from sybline.definitions.steps.independence import split_independent
 from sybline.definitions.steps.order import plan_steps
-from sybline.definitions.vhosts import compile_stored_policy
-from sybline.v1.vhosts_pb2 import PutPolicyRequest
 from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
 from sybline_operator.resource.topology import QUEUE_KIND
@@ -47,7 +45,7 @@ _ADDITIONS: Final = ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bin
 def has_drifted(topology: Topology, resource: Resource) -> bool:
     """Return whether a queue, an exchange, a binding or a policy differs from its resource."""
     vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
-    if not topology.has_safe_changes or vhost is None:
+    if vhost is None:
         return False
     is_routing = resource.kind in (QUEUE_KIND, EXCHANGE_KIND, BINDING_KIND, POLICY_KIND)
     return is_routing and any(_plan_resources(topology, vhost, [resource]).values())
@@ -55,9 +53,8 @@ def has_drifted(topology: Topology, resource: Resource) -> bool:
 
 def has_temporary_objects(topology: Topology, vhost: Vhost, changes: Sequence[Change] = ()) -> bool:
     """Return whether interrupted steps have left something that can be removed with these changes."""
-    if topology.has_safe_changes:
-        with suppress(Rejected):  # The virtual host has just been deleted.
-            return bool(plan_cleanup(vhost.add_routes_and_policies(Definitions({}, {}, {}, {})), changes, mark=_MARK))
+    with suppress(Rejected):  # The virtual host has just been deleted.
+        return bool(plan_cleanup(vhost.add_routes_and_policies(Definitions({}, {}, {}, {})), changes, mark=_MARK))
     return False
 
 
@@ -68,7 +65,7 @@ def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     exchanges.
     """
     vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
-    if not topology.has_safe_changes or vhost is None or not vhost.queues:
+    if vhost is None or not vhost.queues:
         return False
     if resource.kind == EXCHANGE_KIND:
         with suppress(Rejected):  # The virtual host has just been deleted, which the resource then reports.
@@ -107,7 +104,7 @@ def apply_together(
     if not is_resumed and not needs_batch(changes, len(vhost.queues)):
         return {}
     changes = _changes_passing_dry_run(vhost, groups)
-    if not is_resumed and topology.has_batches and _try_batch(vhost, _batchable(changes)):
+    if not is_resumed and _try_batch(vhost, _batchable(changes)):
         return {}
     steps = _StepwiseApplier(topology, vhost, may_act)
     if steps.try_changes(changes, removes_leftovers=True) is None:
@@ -149,21 +146,10 @@ def _changes_passing_dry_run(vhost: Vhost, groups: list[list[Change]]) -> list[C
     try:
         for dry_run in build_dry_runs(_batchable(changes)):
             _send_batch(vhost, dry_run)
-    except Rejected as error:
-        if error.broker_reason == "UNIMPLEMENTED":  # A member of release 0.5.0 rejects the steps themselves.
-            return [each for each in changes if not _is_invalid_policy(each)]
+    except Rejected:
         halves = (groups[:middle], groups[middle:]) if middle else ()
         return [each for half in halves for each in _changes_passing_dry_run(vhost, half)]
     return changes
-
-
-def _is_invalid_policy(change: Change) -> bool:
-    try:
-        if isinstance(change.request, PutPolicyRequest):
-            compile_stored_policy(change.request.policy)
-    except ValueError:
-        return True
-    return False
 
 
 def _try_batch(vhost: Vhost, changes: list[Change]) -> bool:

@@ -9,7 +9,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from sybline.conventions.claims import BindingKey
-from sybline.definitions.model import BATCHES_SINCE, DEFINITIONS_SINCE, Change, Definitions, definitions_from_responses
+from sybline.definitions.model import Change, Definitions, definitions_from_responses
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -24,12 +24,6 @@ from sybline_operator.topology.resources import (
     namespace_of,
 )
 
-_STATE_VERSION: Final = 3  # The first with owners.
-_VHOSTS_VERSION: Final = 4  # The first with virtual hosts and claims.
-_IDENTITIES_VERSION: Final = 5
-_TAGS_VERSION: Final = 5  # The first in which tags other than `monitoring` have an effect.
-_MAILBOXES_VERSION: Final = 9
-_RPC_VERSION: Final = 10
 HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user was held back.
 
 
@@ -135,12 +129,7 @@ class Topology:
         self.cluster = cluster
         self.broker = broker
         self._settings = broker.call("ListSettings", admin_pb2.ListSettingsRequest())
-        if self._settings.state_version < _STATE_VERSION:
-            raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.3.0"))
         pb = accounts_pb2
-        self._has_vhosts = self._settings.state_version >= _VHOSTS_VERSION
-        self.has_safe_changes = self._settings.state_version >= DEFINITIONS_SINCE
-        self.has_batches = self._settings.state_version >= BATCHES_SINCE
         self.vhosts = {each.name: each for each in self._list_vhosts()}
         users = broker.list_all("Accounts.ListUsers", pb.ListUsersRequest(), pb.ListUsersResponse())
         roles = broker.list_all("Accounts.ListRoles", pb.ListRolesRequest(), pb.ListRolesResponse())
@@ -151,8 +140,7 @@ class Topology:
 
     def _list_vhosts(self) -> Iterator[Vhost]:
         listed = [vhosts_pb2.Vhost(is_default=True)]
-        if self._has_vhosts:
-            listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
+        listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
         for about in listed:
             if not about.is_default and not self.vhost_key(about.name):
                 # Members leave the name to this one, so its tenants must not be given the default one.
@@ -163,7 +151,7 @@ class Topology:
                 raise ClusterUnavailable(Reason.CONFLICT, text)
             vhost = Vhost(self.broker, "" if about.is_default else about.name, about)
             try:
-                vhost.read_owners(has_claims=self._has_vhosts)
+                vhost.read_owners(has_claims=True)
             except Rejected as error:
                 if error.reason is not Reason.VHOST_NOT_FOUND:
                     raise
@@ -176,32 +164,22 @@ class Topology:
 
     def require_vhost_support(self) -> None:
         """Raise NotReady unless the cluster's state version supports virtual hosts and ownership claims."""
-        if not self._has_vhosts:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.4.0"))
 
     def require_user_tag_support(self, tags: Collection[str]) -> None:
         """Raise NotReady unless the cluster's state version supports these user tags."""
-        if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
         self.require_vhost_support()
 
     def require_celery_grant_support(self) -> None:
         """Raise NotReady unless roles can allow the queues of Celery's remote control."""
-        if self._settings.state_version < _MAILBOXES_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.9.0"))
 
     def require_rpc_grant_support(self) -> None:
         """Raise NotReady unless roles can allow the queues of Celery's `rpc://` results."""
-        if self._settings.state_version < _RPC_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.10.0"))
 
     def require_service_account_logins(self) -> None:
         """Raise NotReady unless pods can log in with their ServiceAccounts."""
         if not self.cluster["spec"].get("serviceAccounts", {}).get("enabled"):
             text = "spec.serviceAccountName needs spec.serviceAccounts.enabled in the SyblineCluster"
             raise NotReady(Reason.NOT_ALLOWED, text)
-        if self._settings.state_version < _IDENTITIES_VERSION:
-            raise NotReady(Reason.MEMBERS_TOO_OLD, _upgrade_required_message("0.5.0"))
 
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""
@@ -313,10 +291,6 @@ class Topology:
     @property
     def _resource_and_cluster_uids(self) -> str:
         return f"{self.cluster['metadata']['uid']}/{self.cluster['status']['clusterUid']}"
-
-
-def _upgrade_required_message(release: str) -> str:
-    return f"every member must run Sybline {release} or newer; see status.stateVersionHeldBackBecause of the cluster"
 
 
 def _is_owner_of_kind(owner: accounts_pb2.Owner, *kinds: str) -> bool:

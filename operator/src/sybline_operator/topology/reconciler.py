@@ -331,7 +331,7 @@ class _Reconcile:
         policy or a stream waits likewise for the rest of its sync, because a lowered retention has no grace period.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
-        deleted = [*self._find_deletions(resources)] if topology.has_safe_changes else []
+        deleted = [*self._find_deletions(resources)]
         existing = {each.owner for each in resources}
         waiting = {
             each
@@ -350,8 +350,6 @@ class _Reconcile:
         progress.tidy -= by_vhost.keys()
         self._batched = topology.vhosts.keys() - by_vhost.keys()
         deferred = {each.vhost for each in waiting}
-        if not topology.has_batches:
-            deferred.update(topology.vhost_key(each.vhost) for each in edits if self._may_lower_retention(each))
         progress.deferred_since_s = {name: progress.deferred_since_s.get(name, now_s) for name in deferred}
         for name, own in by_vhost.items():
             if progress.deferred_since_s.get(name, -math.inf) + limits.ORPHAN_DELAY_S > self._began_s:
@@ -374,17 +372,6 @@ class _Reconcile:
                 self._unsafe |= {each.owner: error for each in own}
             self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
             yield from own
-
-    def _may_lower_retention(self, edit: Resource) -> bool:
-        if edit.status.get("observedGeneration") == edit.metadata["generation"] or edit.kind not in (
-            POLICY_KIND,
-            QUEUE_KIND,
-        ):
-            return False
-        queues = self._topology.find_vhost(edit.vhost).queues
-        return any(
-            each.HasField("stream") for each in (queues.values() if edit.kind == POLICY_KIND else [queues[edit.target]])
-        )
 
     def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
         """Yield the policies and bindings that are to be deleted."""

@@ -135,8 +135,7 @@ class ChangeAdministration:
         )
 
     def _grace_ms(self) -> int:
-        has_grace = self._context.machine().version >= versions.RETENTION_GRACE
-        return self._context.settings.retention_grace_ms() if has_grace else 0
+        return self._context.settings.retention_grace_ms()
 
     def _describe_expected_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
         counted, grace_ms = format_count(messages, "message"), self._grace_ms()

@@ -29,7 +29,6 @@ from sybline.service.declarations import (
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.declared.arguments import list_misspellings
 from sybline.state_machine.declared.queue_requests import QueueRequest, definition_to_proto_fields
@@ -258,8 +257,6 @@ class QueueAdministration:
         explicit = tuple(each.name for each in LIMITS if each.name in request.explicit)
         if len(explicit) < len(set(request.explicit)):
             raise invalid("explicit", f"the field explicit may list only {', '.join(each.name for each in LIMITS)}")
-        if self._machine().version < versions.QUEUE_DEFINITIONS:
-            explicit = ()
         await self._gate.execute(
             call, ConfigureQueue(call.caller, request.name, explicit=explicit, **options.to_stored())
         )

@@ -101,7 +101,7 @@ class SessionMethods:
         With `is_in_log`, the session is stored in the Raft log even if an external session store is configured.
         """
         older_hash = _previous_token_hash(call, credential.username)
-        if self._stored is not None and self._stored.is_in_use and not is_in_log:
+        if self._stored is not None and not is_in_log:
             return await self._stored.open(
                 credential.username, began_ms, hash_token(token), self._token_ms(), older_hash
             )

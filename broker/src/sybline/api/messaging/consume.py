@@ -45,7 +45,6 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Nack, Reject
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
@@ -123,7 +122,6 @@ class ConsumeStream:
         await self._gate.authorize(self._call, Action.GET_MESSAGES, (first.queue,))
         if first.consumer_timeout_ms:
             check_consumer_timeout(first.consumer_timeout_ms)
-            await self._consumers.require_timeouts()
         resumption = await self._read_resumption(first)
         consumer = await self._open_consumer(first, resumption)
         if resumption is not None and (consumer.uses_leases or consumer.is_named):
@@ -176,11 +174,7 @@ class ConsumeStream:
 
     async def _read_resumption(self, first: pb.ConsumeRequest) -> ConsumerResumeState | None:
         """Return the client's resume request, or None unless both the client and the cluster support resuming."""
-        is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
-        if first.HasField("resume") and not is_supported:
-            await self._gate.catch_up(self._call)
-            is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
-        if is_supported and first.subscription and self._call.headers.get(RESUMABLE_KEY) == "true":
+        if first.subscription and self._call.headers.get(RESUMABLE_KEY) == "true":
             return read_resumption(first, self._call.caller)
         if first.HasField("resume"):
             raise invalid(

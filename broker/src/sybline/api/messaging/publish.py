@@ -181,8 +181,6 @@ class PublishStream:
 
     def _needs_split(self, command: EnqueueFrame) -> bool:
         machine = self._api_context.machine()
-        if machine.version < EnqueuePart.since:
-            return False
         is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
         return is_begun or not is_frame_cheap_to_apply(machine.vhost(command.caller.vhost), command)
 

@@ -28,7 +28,6 @@ from sybline.cli.commands.stream_reading import replay
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, as_dict
 from sybline.client.declarations import (
-    JOBS_SINCE,
     OPTION_METHODS,
     build_definition,
     plan_declaration,
@@ -49,7 +48,6 @@ from sybline.queue_options.advice import ack_preconditions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
-from sybline.v1.admin_pb2 import ListSettingsRequest
 
 QUEUES: Final = CommandGroup("""\
 examples:
@@ -195,8 +193,6 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _update_additions(client: MemberClient, arguments: Namespace) -> pb.Queue:
     if arguments.group is not None or arguments.dry_run:
         raise UsageError("--dead-letters and --job-defaults cannot be used with --group or --dry-run")
-    if (await client.call("ListSettings", ListSettingsRequest())).state_version < JOBS_SINCE:
-        raise CommandFailed("--dead-letters and --job-defaults need release 0.8.0 on all members")
     request = pb.ConfigureQueueRequest(
         name=arguments.name, dead_letters=arguments.dead_letters, job_defaults=arguments.job_defaults
     )

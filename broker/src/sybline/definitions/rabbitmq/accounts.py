@@ -1,7 +1,5 @@
 """Converts the users of a RabbitMQ export, with their permission regexes and tags. Existing users keep their roles.
 
-If some members are too old to evaluate the regexes, the regexes are translated into a role for each user.
-
 A new user gets the password in its password file or in the export, or else RabbitMQ's hash. If it has none of them, it
 gets a random password that nobody learns.
 """
@@ -14,20 +12,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from msgspec import structs
-
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import read_exported_hash
 from sybline.auth.rabbitmq_permissions import (
     SHARED_ROLE_PREFIX,
-    RoleConverter,
-    build_shared_role,
     might_contain_topic_permissions,
 )
-from sybline.conventions.exchange_kinds import PREDECLARED
 from sybline.conventions.identities import CERTIFICATES
 from sybline.definitions.file import decode_password, read_password_file
-from sybline.definitions.model import EXPRESSIONS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
+from sybline.definitions.model import EXPRESSIONS, Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import (
     RabbitExport,
     RabbitPermission,
@@ -39,13 +32,11 @@ from sybline.definitions.rabbitmq.export import (
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
-from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import escape_name
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.commands import Expressions, Permission
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, MONITORING
 
-_VERSION_4_TAGS: Final = (MONITORING, "management")  # A user with a role may use the management API.
 _ACCESS_KEYS: Final = ("roles", "permissions", "topic_permissions")
 _SUBJECT: Final = re.compile(r"[A-Za-z]+=.*[, /]")  # Such as CN=shop,O=Acme.
 _NOT_IN_NAMES: Final = re.compile(r"[^\w.=@+-]", re.ASCII)
@@ -103,9 +94,7 @@ class RabbitAccounts:
         self.omissions: list[Omission] = []
         self._vhosts = vhosts
         self._current = current
-        self._has_tags = current.state_version >= VHOSTS_SINCE
-        self._evaluates = current.state_version >= versions.EVALUATED_PERMISSIONS
-        self._with_all = logins.with_all and self._evaluates
+        self._with_all = logins.with_all
         self._passwords = logins.passwords
         self._with_guest = logins.with_guest or "guest" in logins.passwords
         self._permissions: dict[str, dict[str, RabbitPermission]] = {}  # by user and virtual host
@@ -119,7 +108,7 @@ class RabbitAccounts:
         self._exported = {name: RabbitUser(name=name) for name in named} | {each.name: each for each in users}
         for name, user in sorted(self._exported.items()):
             try:
-                if self._evaluates and _SUBJECT.match(name) and not (user.password or user.password_hash):
+                if _SUBJECT.match(name) and not (user.password or user.password_hash):
                     self._add_certificate_user(user)
                 else:
                     self._add_user(user)
@@ -150,16 +139,16 @@ class RabbitAccounts:
     def _add_user(self, user: RabbitUser, *, needs_password: bool = True) -> None:
         name, has, tags = user.name, self._current.users.get(user.name), split_tags(user.tags)
         permissions, earlier = self._permissions.get(name, {}), self._find_existing_permissions(name)
-        topics = self._topics.get(name, {}) if self._evaluates else {}
+        topics = self._topics.get(name, {})
         notes = [note for key, note in earlier.items() if key not in permissions]
-        is_global = (self._has_tags and MONITORING in tags) or (self._evaluates and ADMINISTRATOR in tags)
+        is_global = (MONITORING in tags) or (ADMINISTRATOR in tags)
         if not (permissions or topics or is_global or self._with_all):
             advice = notes[0] if notes else "if it needs any, use `sybline users create`"
             raise InvalidDefinitions(f"the user has no permissions in any imported virtual host; {advice}")
         self._check_user(name, has, tags)
         self.users[name] = _find_access(self._current, name)
         for key in {**permissions, **topics}:
-            access = self._convert_access(name, key) if self._evaluates else self._translate_access_to_role(name, key)
+            access = self._convert_access(name, key)
             (self.assignments[key] if key else self.users)[name] = access
         password = self._passwords.get(name)
         if has is None and needs_password:
@@ -167,7 +156,7 @@ class RabbitAccounts:
         elif has is not None and (password or not (earlier or has.get("tags"))):
             notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
         notes += self._add_tags(name, (has or {}).get("tags", []), tags)
-        if has is None and self._evaluates and not (permissions or topics or tags):
+        if has is None and not (permissions or topics or tags):
             # A user whose tags were never set may connect to the default virtual host.
             self.users[name] |= {"tags": [], "activates_tags": True}
         if user.limits:
@@ -194,14 +183,12 @@ class RabbitAccounts:
 
         Existing tags are kept, except those that an older release stored without enforcing them.
         """
-        inactive = self._current.inactive_tags.get(name, frozenset()) if self._evaluates else frozenset()
-        if tags and self._has_tags:
+        inactive = self._current.inactive_tags.get(name, frozenset())
+        if tags:
             self.users[name]["tags"] = [*dict.fromkeys((*(each for each in old if each not in inactive), *tags))]
         if inactive:
             self.users[name]["activates_tags"] = True
-        idle = ", ".join(tag for tag in tags if not (self._has_tags and tag in _VERSION_4_TAGS))
-        note = f"its tags ({idle}) give it no permissions; upgrade all members, and import again"
-        return [note] if idle and not self._evaluates else []
+        return []
 
     def _convert_access(self, name: str, key: str) -> Definition:
         """Return a user's desired permissions in virtual host `key`. Topic permissions not in the export stay."""
@@ -260,14 +247,6 @@ class RabbitAccounts:
                 usable[side] = _NEVER_MATCHES
         return usable
 
-    def _translate_access_to_role(self, name: str, key: str) -> Definition:
-        own = (
-            each
-            for each in _find_access(self._vhosts[key].current, name)["roles"]
-            if not _is_imported_role(each, name, key)
-        )
-        return {"roles": [*own, *self._add_role(key, self._permissions[name][key])]}
-
     def _check_user(self, name: str, has: Definition | None, tags: list[str]) -> None:
         if name == "guest" and has is None and not self._with_guest:
             raise InvalidDefinitions(
@@ -296,35 +275,7 @@ class RabbitAccounts:
     def _read_hash(self, user: RabbitUser) -> str:
         if not user.password_hash:
             raise ValueError("the export has no password for this user")
-        if self._current.state_version < versions.IMPORTED_HASHES:
-            raise ValueError("a member of an earlier release cannot verify RabbitMQ's password hashes")
         return write_password_hash(read_exported_hash(user.password_hash, user.hashing_algorithm))
-
-    def _add_role(self, key: str, permission: RabbitPermission) -> list[str]:
-        """Translate a user's regexes in virtual host `key` to a role. Return [name], or [] if empty or invalid."""
-        vhost, role = self._vhosts[key], _imported_role_name(permission.user, key)
-        expressions = Expressions(permission.configure, permission.write, permission.read)
-        converted = RoleConverter(
-            expressions,
-            self._topics.get(permission.user, {}).get(key, ()),
-            queues=vhost.topology.queue_names,
-            exchanges={**PREDECLARED, **{name: each["kind"] for name, each in vhost.topology.exchanges.items()}},
-            internal=[each.name for each in vhost.export.exchanges if each.internal],
-        )
-        rights, notes = converted.rights, [*converted.notes]
-        if key:  # A role for each user in each virtual host would soon exceed the number of roles.
-            role = _find_shared_role(expressions, rights) or role
-        try:
-            check_rules("it gets no role", Definitions({}, {role: rights} if rights else {}, {}, {}))
-        except InvalidDefinitions as error:
-            rights, notes = {}, [f"{error}; write one with prefixes, with `sybline roles put`"]
-        self._note_partial_import(permission.user, key, *notes)
-        if not rights:
-            return []
-        self.roles[role] = rights
-        if self._has_tags:
-            self.expressions[role] = structs.asdict(expressions)
-        return [role]
 
 
 def _find_access(current: Definitions, user: str) -> Definition:
@@ -344,15 +295,3 @@ def _imported_role_name(user: str, vhost: str) -> str:
 
 def _is_imported_role(role: str, user: str, vhost: str) -> bool:
     return role == _imported_role_name(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
-
-
-def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:
-    """Return the name of a reusable role for these permission regexes, or None.
-
-    The management API gives all users with the same regexes one role. It is reused only if it grants `rights` exactly.
-    """
-    try:
-        shared = build_shared_role(expressions)
-    except ValueError:
-        return None
-    return shared.name if _to_permissions(rights) == shared.permissions else None

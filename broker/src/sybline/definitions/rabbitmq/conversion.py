@@ -8,8 +8,6 @@ from typing import Final
 from sybline import limits
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import (
-    DEFINITIONS_SINCE,
-    VHOSTS_SINCE,
     Definition,
     Definitions,
     InvalidDefinitions,
@@ -44,8 +42,6 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
     Raises:
         InvalidDefinitions: the cluster can have only one virtual host, and it is unclear which one to import.
     """
-    has_vhosts = current.state_version >= VHOSTS_SINCE
-    export = export if has_vhosts else export.select_single_vhost()
     vhosts: dict[str, ConvertedVhost] = {}  # The default one has the empty name.
     entries: dict[str, Definitions] = {}
     omissions: list[Omission] = []
@@ -53,8 +49,8 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
         name = vhost.name or current.default_vhost
         # Scripts of release 0.3.0 select a virtual host, and then find its queues in the default one.
         is_new = name != current.default_vhost and name not in current.vhosts
-        if not has_vhosts or (export.is_selected and is_new):
-            omissions += _list_lost_vhost_options(vhost, has_vhosts=has_vhosts)
+        if export.is_selected and is_new:
+            omissions += _list_lost_vhost_options(vhost, has_vhosts=True)
             name = current.default_vhost
         else:
             options = _VhostOptions(vhost, name, current)
@@ -87,10 +83,6 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
 
 def convert_existing_queues_for_repair(export: RabbitExport, current: Definitions) -> Conversion:
     """Like `convert`, but only for queues that an earlier release imported. Deleted objects are not recreated."""
-    if current.state_version < DEFINITIONS_SINCE:
-        raise InvalidDefinitions(
-            "--repair needs all members to be upgraded; `sybline members list` shows which are not"
-        )
     contents: dict[str, Definitions] = {}
     omissions: list[Omission] = []
     queues: dict[str, list[str]] = {}

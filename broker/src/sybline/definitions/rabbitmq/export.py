@@ -172,23 +172,6 @@ class RabbitExport:
         """Return the virtual hosts that have queues, or all if none has."""
         return [each for each in self.vhosts if each.queues] or self.vhosts
 
-    def select_single_vhost(self) -> "RabbitExport":
-        """Return the export with only `/`, or else with the only virtual host that has queues.
-
-        Raises:
-            InvalidDefinitions: several virtual hosts are in use, and `/` is not among them.
-        """
-        candidates = self.find_used_vhosts()
-        chosen = candidates if len(candidates) == 1 else [each for each in candidates if each.name == _DEFAULT_VHOST]
-        reason = "members of an earlier release have one virtual host; upgrade them, and import again"
-        if not chosen:
-            names = ", ".join(each.name for each in self.vhosts)
-            raise InvalidDefinitions(
-                f"{self.where}: has several virtual hosts, but {reason}, or choose one with --vhost: {names}"
-            )
-        others = (_omit_vhost(each.name, reason) for each in self.vhosts if each is not chosen[0])
-        return replace(self, vhosts=chosen, omissions=[*others, *self.omissions])
-
 
 def split_tags(tags: list[str] | str) -> list[str]:
     """Return the tags of a user or virtual host as a list. Before RabbitMQ 3.9, they are a comma-separated string."""

@@ -103,10 +103,6 @@ class RabbitPolicies:
     def _add_unless_existing(self, section: str, exported: _ExportedPolicy, policy: Definition) -> Iterator[str]:
         """Add a policy unless the cluster already has it. Yield a note for the report if its pattern is narrowed."""
         current, name = self._current, exported.policy.name
-        if current.state_version < VHOSTS_SINCE:
-            raise InvalidDefinitions(
-                "members of an earlier release do not support policies; upgrade them, and import again"
-            )
         compiled = self._validate_and_compile(section, name, policy)
         if (has := getattr(current, section).get(name)) is not None:
             self._imported.put(compiled)

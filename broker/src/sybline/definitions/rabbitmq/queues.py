@@ -23,10 +23,6 @@ _DELIVERY_LIMIT: Final = "x-delivery-limit"
 _TYPE_OPTIONS: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead_letters")
 # If one of these is not what the export implies, the queue was created for another purpose, and is not repaired.
 _IDENTIFYING: Final = ("max_messages", "overflow", *(each.name for each in FIELDS if each.is_fixed))
-_UPGRADE: Final = (
-    "members of an earlier release do not store its type and arguments, so it has options instead, and does not follow "
-    "later policies as in RabbitMQ; upgrade all members, and import again"
-)
 
 
 def _effective_options(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -87,20 +83,6 @@ class ConvertedQueue:
         except InvalidDefinitions as error:
             raise ValueError(str(error)) from error
 
-    def to_legacy_entry(self) -> Definition:
-        """Return an entry that emulates the queue's type and arguments with Sybline options, for old members."""
-        if "type" not in self.entry:
-            return self.entry
-        self.notes.append(_UPGRADE)
-        expected = _effective_options(self.entry, self._exported_policy)
-        declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.
-        own = self.options | {name: expected[name] for name in _TYPE_OPTIONS}
-        applied = _effective_options(
-            _to_entry(own), self._policies.effective_keys_after_import(self._queue.name, TYPES[""].kind)
-        )
-        own |= {name: value for name, value in expected.items() if value != applied[name] and name not in declared}
-        return QueueOptions(**own).to_keys()
-
     def repair(self, has: Definition) -> Definition | None:
         """Restore the type or arguments that an earlier release dropped when it imported this queue.
 
@@ -159,12 +141,9 @@ class ConvertedQueue:
         kept |= {name: has[name] for name in _TYPE_OPTIONS if has.get(name) == BUILT_IN[name]}  # Named on purpose.
         return entry | _to_entry(kept) | {key: has[key] for key in ("routing_keys", *SIDES) if key in has}
 
-    def describe_differences(self, has: Definition, *, has_types: bool) -> str:
+    def describe_differences(self, has: Definition) -> str:
         """Return how an existing queue differs from this one, or "" if it does not."""
-        if has_types or self.kind == STREAM:
-            return _format_differences(_comparable_fields(has), _comparable_fields(self.entry))
-        differences = _format_differences(_effective_options(has), _effective_options(self.entry | {"defaults": {}}))
-        return differences and _format_differences(_effective_options(has), _effective_options(self.to_legacy_entry()))
+        return _format_differences(_comparable_fields(has), _comparable_fields(self.entry))
 
 
 def _may_lose_more_messages(option: str, before: Any, after: Any) -> bool:

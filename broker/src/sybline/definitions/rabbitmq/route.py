@@ -48,7 +48,6 @@ from sybline.management.errors import ManagementError
 from sybline.management.responses import respond_to_change
 from sybline.rest.calls import Dispatch
 from sybline.service.errors import TrustedText
-from sybline.state_machine import versions
 from sybline.util.text import escape_controls
 from sybline.v1 import admin_pb2
 
@@ -170,7 +169,7 @@ class _Import:
         await scope.catch_up()
         settings = scope.names.settings
         # Where there may be messages, the policies and bindings are applied together, at the end.
-        is_batched = scope.machine.version >= versions.QUEUE_DEFINITIONS and bool(scope.names.usage().queues)
+        is_batched = bool(scope.names.usage().queues)
         batched: dict[str, Change] | None = {} if is_batched else None
         # Queues get what a declaration would give them here, so there is no default delivery limit.
         empty = RabbitVhost(vhost.name, default_queue_type=settings.default_queue_type)
@@ -198,7 +197,7 @@ class _Import:
         call = partial(self._call, vhost=vhost)
         queues, max_share, version = scope.names.queue_names(), scope.names.max_share, scope.machine.version
         policies = map(policy_to_proto, scope.names.policies())
-        if version >= versions.CHANGE_BATCHES and await fits_batch(changes, queues, policies, max_share):
+        if await fits_batch(changes, queues, policies, max_share):
             calls = [build_batch(changes)] if changes else []
         else:
             current = await fetch_vhost_contents(call, admin_pb2.ListSettingsResponse(state_version=version))

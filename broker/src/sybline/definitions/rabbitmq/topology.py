@@ -6,14 +6,12 @@ It only adds to a cluster, except that it repairs the queues that earlier releas
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.definitions.exchanges import diff_declaration_fields
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
-    DEFINITIONS_SINCE,
     HASH_KEYS,
-    VHOSTS_SINCE,
     Definition,
     Definitions,
     InvalidDefinitions,
@@ -24,11 +22,9 @@ from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.definitions.rabbitmq.queues import ConvertedQueue, explain_ignored_argument
 from sybline.definitions.rules import check_rules
 from sybline.service.exchange_records import ExchangeRecord
-from sybline.state_machine.declared.arguments import STREAM
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE, EXCHANGE
 from sybline.state_machine.queues.routing import matching, topics
-from sybline.state_machine.versions import Stored, required_state_version
 
 _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when you no longer need it"
 
@@ -39,15 +35,6 @@ class _SkippedError(ValueError):
 
 class _MissingEndpointError(ValueError):
     """The source or the destination of a binding does not exist."""
-
-
-class _VersionGatedNames(Stored, frozen=True):
-    """Wraps names and routing keys for `required_state_version`, because old members reject some characters in them."""
-
-    names: tuple[str, ...]
-
-    def introduced_names(self) -> tuple[str, ...]:
-        return self.names
 
 
 class RabbitTopology:
@@ -65,8 +52,6 @@ class RabbitTopology:
         self._export = export
         self._current = current
         self._is_in_member = is_in_member
-        self._lists_types = current.state_version >= DEFINITIONS_SINCE
-        self._declares = is_in_member or self._lists_types  # The command may reach a member of an earlier release.
         self._bindings = 0
         self._dead_letter_exchanges: dict[str, str] = {}  # by queue
         self._has_routing_keys = True  # The export does not use the name of their exchange for another type.
@@ -109,17 +94,10 @@ class RabbitTopology:
     def _note_partial_import(self, item: str, reason: str) -> None:
         self.omissions.append(Omission(item, reason, is_partial=True))
 
-    def _check_names_supported(self, *names: str | None) -> None:
-        if required_state_version(_VersionGatedNames(tuple(filter(None, names)))) > self._current.state_version:
-            raise ValueError(
-                "members of an earlier release reject a name or key that is `*`, has a comma, or begins or ends with a "
-                "space; upgrade them, and import again"
-            )
-
     # --- queues ---
     def _add_queue(self, queue: RabbitQueue) -> None:
         name = queue.name
-        may_auto_delete = self._is_in_member or (queue.durable and self._lists_types)
+        may_auto_delete = self._is_in_member or queue.durable
         if (queue.auto_delete and not may_auto_delete) or name.startswith("amq.gen-"):
             raise _SkippedError("the queue is temporary; its consumer must declare and bind it")
         manager = self._current.managers.get(("queues", name))
@@ -128,21 +106,18 @@ class RabbitTopology:
         converted = ConvertedQueue(queue, self._export, self.policies)
         options, has = converted.options, self._current.queues.get(name)
         _check_names(Definitions({name: converted.entry | options}, {}, {}, {}))
-        self._check_names_supported(name, options["dead_letter_exchange"], options["dead_letter_routing_key"])
-        if converted.kind == STREAM and self._current.state_version < DEFINITIONS_SINCE:
-            raise _SkippedError("streams need all members to be upgraded; import again after that")
         self.queue_names.add(name)
         if has is None:
-            self.queues[name] = converted.entry if self._declares else converted.to_legacy_entry()
+            self.queues[name] = converted.entry
             of_policy = self.policies.effective_keys_after_import(name, converted.kind).get("dead-letter-exchange", "")
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
-        elif self._lists_types and (repaired := converted.repair(has)):
+        elif repaired := converted.repair(has):
             self.queues[name] = repaired
-            if differences := converted.describe_differences(repaired, has_types=True):
+            if differences := converted.describe_differences(repaired):
                 self._note_partial_import(
                     f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})"
                 )
-        elif differences := converted.describe_differences(has, has_types=self._lists_types):
+        elif differences := converted.describe_differences(has):
             remedy = "change it with `sybline definitions apply`, which keeps its messages"
             raise ValueError(
                 f"the queue already exists with different options, and was not changed ({differences}); {remedy}"
@@ -170,26 +145,21 @@ class RabbitTopology:
         fields: Definition = {key.replace("-", "_"): value for key, value in record.hashed.items()}
         fields |= {"alternate": record.alternate != name and record.alternate, "internal": exchange.internal}
         recorded = {"auto_delete": exchange.auto_delete, "delayed": record.is_delayed, "arguments": record.others}
-        defined = {key: value for key, value in (fields | (recorded if self._declares else {})).items() if value}
-        self._define_exchange(name, record.kind, defined | ({"durable": record.durable} if self._declares else {}))
-        for key in () if self._declares else filter(recorded.get, recorded):
+        defined = {key: value for key, value in (fields | recorded).items() if value}
+        self._define_exchange(name, record.kind, defined | {"durable": record.durable})
+        for key in ():
             self._note_partial_import(item, f"members of an earlier release cannot import its {key}")
         if not (exchange.durable or exchange.auto_delete):
             self._note_partial_import(item, _DURABLE)
-        for key in record.others if self._declares else ():
+        for key in record.others:
             self._note_partial_import(item, explain_ignored_argument(key))
 
     def _define_exchange(self, name: str, kind: str, fields: Mapping[str, Any]) -> None:
-        if kind not in FIRST_KINDS and self._current.state_version < VHOSTS_SINCE:
-            raise ValueError(
-                f"members of an earlier release do not support {kind} exchanges; upgrade them, and import again"
-            )
         manager = self._current.managers.get(("exchanges", name))
         if manager and not (manager == DECLARER and name in self._current.exchanges):
             raise ValueError(f"the exchange already exists and is managed by {manager}")
         defined: Definition = {"kind": kind, **fields, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
-        self._check_names_supported(name, fields.get("alternate"))
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
             raise ValueError(f"the exchange already exists with type {has['kind']}, not {kind}; delete it first")
@@ -235,14 +205,13 @@ class RabbitTopology:
         kinds = {name: self._find_kind(name) for name in ends}
         defined: Definition = {"routing_key": key} if key else {}
         defined[binding.destination_type] = destination
-        if binding.arguments and self._current.state_version >= VHOSTS_SINCE:
+        if binding.arguments:
             defined["arguments"] = binding.arguments
         _check_names(Definitions({}, {}, {}, {}, {source: {"kind": kinds[source], "bindings": [defined]}}))
         if kinds[source] == "topic" and (exceeded := topics.exceeded_limit(key)):
             raise ValueError(
                 f"a topic binding pattern may have at most {exceeded.most} {exceeded.what}; use a simpler one"
             )
-        self._check_names_supported("" if key == "*" else key)  # As a pattern, they take it.
         if why := _explain_invalid_binding(kinds[source], binding):
             raise ValueError(f"{why}; change it in the export")
         for name in (name for name in kinds if name not in self.exchanges):
@@ -260,7 +229,6 @@ class RabbitTopology:
 
     def _add_routing_key(self, name: str, key: str) -> None:
         _check_names(Definitions({name: {"routing_keys": [key]}}, {}, {}, {}))
-        self._check_names_supported(key)
         queue = self.queues[name] if name in self.queues else self._current.queues[name]
         if key not in (keys := queue.get("routing_keys", [name])):
             self.queues[name] = queue | {"routing_keys": [*keys, key]}

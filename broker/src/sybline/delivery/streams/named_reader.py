@@ -16,7 +16,6 @@ from sybline.delivery.resumption import ConsumerResumeState
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
-from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Nack, OpenReader, PositionRange, Reject, ReleaseReader, StoreOffset
 from sybline.state_machine.replies import Done, Reason, Rejected
@@ -79,7 +78,7 @@ class OffsetStoringReader(StreamReader):
                 self._is_standby, self._cursor, self._stored = False, known.offset, known.offset
                 self.schedule_if_ready()
             return stream
-        may_wait = self._may_stand_by and self._machine().version >= versions.STANDBY_READERS
+        may_wait = self._may_stand_by
         if known is not None and may_wait and (known.holder or self._is_standby):
             self._stand_by(stream, known)
         else:
@@ -113,11 +112,8 @@ class OffsetStoringReader(StreamReader):
             self._on_change()
 
     def _release_reader_name(self) -> None:
-        if self._machine().version >= versions.STANDBY_READERS:
-            linger_ms = limits.SUBSCRIPTION_LINGER_MS if self.may_resume else 0
-            release_reader_name(
-                self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms)
-            )
+        linger_ms = limits.SUBSCRIPTION_LINGER_MS if self.may_resume else 0
+        release_reader_name(self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms))
 
     # --- deliveries ---
     def _advance_cursor(self, stream: StreamView, messages: int, body_bytes: int) -> list[RetainedRange]:

@@ -13,7 +13,6 @@ from sybline.clock import Clock
 from sybline.membership import quorums
 from sybline.replication.interface import Membership, MemberView
 from sybline.replication.raft.messages import ClockReport
-from sybline.state_machine.commands import SetClock
 
 REPORT_INTERVAL_S: Final = 1.0
 
@@ -34,8 +33,7 @@ class PeerClocks:
 
     def report_to(self, peer: int) -> None:
         """Send this member's wall clock to a peer, unless its release does not support the report."""
-        if self._known_state_version(peer) >= SetClock.since:
-            self._send(peer, ClockReport(self._clock.wall_ms()))
+        self._send(peer, ClockReport(self._clock.wall_ms()))
 
     def report_if_due(self, now_s: float, peers: Iterable[int]) -> None:
         """Send this member's wall clock to the peers if due. Heartbeats trigger this often enough without a timer."""

@@ -14,7 +14,7 @@ _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.E
 
 def _encode_arguments(client: Actor, arguments: FieldTable) -> bytes | None:
     """Encode binding arguments for storage, or return None if the cluster's state version does not support them."""
-    return write_arguments(arguments) if client.machine().version >= AddBinding.fields_since["arguments"] else None
+    return write_arguments(arguments)
 
 
 async def add_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:

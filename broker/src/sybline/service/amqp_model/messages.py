@@ -35,7 +35,6 @@ from sybline.service.amqp_model.names import to_stored_exchange_name
 from sybline.service.errors import quote
 from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall
-from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import delay_ms
 from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_header_set, list_cc_keys
@@ -56,10 +55,6 @@ _DELAY_NAME: Final = encode_short_string(DELAY_HEADER)
 # --- publishing ---
 def check_cc_headers(state_version: int, headers: FieldTable) -> bool:
     """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
-    if state_version < versions.COPY_HEADERS:
-        if any(map(headers.get, COPY_HEADERS)):
-            raise precondition_failed("the headers CC and BCC need all members to be upgraded")
-        return False
     for name in COPY_HEADERS:
         # Programs of earlier releases may send an empty value for no keys.
         if headers.get(name) not in (None, "", b"", {}) and not isinstance(headers[name], list):

@@ -160,8 +160,7 @@ class QueueMethods:
         if not (isinstance(key, str) and key):
             raise precondition_failed(f"{FREE_KEY_ARGUMENT} must be a unique key, as a text")
         check_utf8(key)
-        if self._machine().version >= commands.FreeLeasedKey.since:  # Until then, only the ack frees the key.
-            await self._client.execute(commands.FreeLeasedKey(self._client.login, name, digest_of_key(key.encode())))
+        await self._client.execute(commands.FreeLeasedKey(self._client.login, name, digest_of_key(key.encode())))
 
     def _check_regex_permissions(self, name: str, method: methods.QueueDeclare, *, is_new: bool) -> None:
         needs = required_permissions(Action.CREATE_QUEUE, name)

@@ -14,9 +14,9 @@ from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.queue_options import QueueOptions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.binding_arguments import write_json
-from sybline.state_machine.declared.declarations import read_declaration, write_declaration
+from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.declared.policy_keys import LIMIT_KEYS, Definition, to_arguments
-from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_options_without_policy
+from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import Options, StoredOptions
 
 _TARGET_OPTIONS: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
@@ -69,20 +69,6 @@ def _infer_definition_cached(
     unset = {name for name, text in defaults if text == str(values[name]) and not declaration}
     unset |= set() if own.config.retry_limit else {"max_attempts"}  # 0 means not specified (N-4).
     return definition.with_defaults({name: values[name] for name in unset}).with_effective_options(values)
-
-
-def write_legacy_declaration(definition: QueueDefinition) -> bytes:
-    """Encode a definition as the legacy `declaration` bytes that state versions up to 4 store."""
-    if not definition.type:
-        return b""
-    flags = {
-        "durable": definition.durable,
-        "auto_delete": derive_options_without_policy(definition).features.auto_delete,
-    }
-    table = {
-        name: value for name, value in definition.decoded_arguments.items() if name in arguments.EFFECTIVE_ARGUMENTS
-    }
-    return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 
 
 def _apply_policy_definition(

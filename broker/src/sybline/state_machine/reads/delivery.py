@@ -6,7 +6,6 @@ from itertools import groupby
 from msgspec import Struct, structs
 
 from sybline import limits
-from sybline.state_machine import versions
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
@@ -54,7 +53,7 @@ class DeliveryReads:
         if found is None:
             return None
         holding = found.holdings.get(consumer)
-        can_renew = is_repeated or self._state.version < versions.FETCH_RETURNS_NEW
+        can_renew = is_repeated
         renews = can_renew and holding is not None and holding.messages > 0
         at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
         if is_held or (
@@ -108,7 +107,7 @@ class DeliveryReads:
 
     def lease_timeout_ms(self, queue: QueueKey) -> int:
         """Like `consumer_timeout_ms`, for consumers other than those of AMQP, which have had it for longer."""
-        return self.consumer_timeout_ms(queue) if self._state.version >= versions.CONSUMER_TIMEOUTS else 0
+        return self.consumer_timeout_ms(queue)
 
     def attempts_before_removal(self, queue: QueueKey) -> int:
         """Return after how many expired leases a message may leave its queue, or 0 if it is always delivered again."""
@@ -211,7 +210,7 @@ class DeliveryReads:
     def tracks_held_jobs(self, queue: QueueKey) -> bool:
         """Return whether a queue must learn which of its leased jobs wait for an ETA (N-12)."""
         state, found = self._state, self._state.queues.get(queue)
-        return found is not None and workers.isolates_suspects(state, found) and state.version >= versions.HELD_JOBS
+        return found is not None and workers.isolates_suspects(state, found)
 
     def has_job_figures(self, queue: QueueKey) -> bool:
         """Return whether a queue exists, and has job figures."""

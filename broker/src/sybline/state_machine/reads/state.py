@@ -6,7 +6,6 @@ A result may be stale unless the caller has waited for a read barrier. Results a
 from collections.abc import Sequence
 
 from sybline import limits
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
 from sybline.state_machine.queues import live_bodies
@@ -14,7 +13,6 @@ from sybline.state_machine.queues.dead_lettering import dead_letter_routes, wait
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.routing import destinations
-from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -55,11 +53,8 @@ class StateReads:
 
         At state version 7, apply knows no budget, so the members keep it here.
         """
-        state = self._state
-        if not text or state.version < versions.ERROR_TEXTS:
+        if not text:
             return ""
-        if state.version < versions.ERROR_BUDGET and state.error_memory.bytes >= limits.ALL_ERRORS_BYTES_MAX:
-            return NOT_KEPT
         return cut_to_bytes(text, limits.NACK_ERROR_BYTES_MAX)
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
