@@ -15,7 +15,7 @@ from typing import Final
 from sybline_operator import limits
 from sybline_operator.cluster.admin_reset import AdminReset
 from sybline_operator.cluster.backup_requests import BackupRequests
-from sybline_operator.cluster.backups import BackupReport, Backups, why_members_too_old_for_backups
+from sybline_operator.cluster.backups import BackupReport, Backups
 from sybline_operator.cluster.broker_admin import AdminError, BrokerAdmin
 from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
@@ -308,7 +308,6 @@ class _Reconcile:
         return backups.reconcile(
             is_bootstrapped=bool(seen.bootstrapped_uid),
             is_available=is_available,
-            too_old=why_members_too_old_for_backups(seen),
             is_asleep=any(fact.type == HIBERNATED and fact.reason != AWAKE for fact in facts),
         )
 

@@ -118,7 +118,5 @@ async def open_snapshot(address: str, access: Access, metadata: Metadata) -> Asy
 
 
 def _to_backup_error(address: str, error: grpc.aio.AioRpcError) -> BackupError:
-    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return SourceLost(f"{address} runs a release before 0.3.0, which has no online backup")
     text = f"{address}: {' '.join((error.details() or '').split())} ({read_reason(error) or error.code().name})"
     return BackupError(text) if error.code() in _FINAL_CODES else SourceLost(text)

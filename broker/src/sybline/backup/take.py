@@ -112,8 +112,7 @@ class BackupRun:
         try:
             await connection.call("RecordBackup", RecordBackupRequest(id=manifest.id), timeout_s=_RECORD_S)
         except BrokerError as error:
-            if error.reason != "UNIMPLEMENTED":  # Members of release 0.3.0 keep no such record.
-                self._notify(f"the console will not show backup {manifest.id}: {error}")
+            self._notify(f"the console will not show backup {manifest.id}: {error}")
         finally:
             await connection.close()
 

@@ -263,12 +263,7 @@ class Connection(LoopBound):
     async def _confirm_vhost(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
         """Raise AioRpcError unless WhoAmI reports `vhost`. Old members would silently use the default virtual host."""
         request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
-        try:
-            reported = (await self._call_with_relogin("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
-        except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-                raise
-            reported = ""  # release 0.1.0
+        reported = (await self._call_with_relogin("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
         self._vhosts.confirm(vhost, reported)
 
     async def log_in(self, *, ends_s: float = math.inf) -> None:

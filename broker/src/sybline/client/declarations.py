@@ -5,14 +5,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from sybline import limits
 from sybline.client.errors import BrokerError
 from sybline.client.status import log
 from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
-from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
+from sybline.v1 import admin_pb2, queues_pb2
 
 JOBS_SINCE: Final = 8  # The state version with job defaults, and with a message's own rule of uniqueness.
-_ORIGINAL_OPTIONS: Final = frozenset({"max_messages", "max_attempts"})  # those that the original API has
 # Release 0.2.0 has none of these.
 OPTION_METHODS: Final = ("Queues.DeclareQueue", "Queues.ConfigureQueue", "Queues.DefineQueue", "Queues.ConfigureGroups")
 _Call = Callable[[str, object], Awaitable[Any]]
@@ -20,12 +18,7 @@ _Call = Callable[[str, object], Awaitable[Any]]
 
 async def read_defaults(call: _Call) -> QueueOptions:
     """Return the cluster's defaults for new queues, or the built-in defaults if the member runs release 0.1.0."""
-    try:
-        settings = (await call("ListSettings", admin_pb2.ListSettingsRequest())).settings
-    except BrokerError as error:
-        if error.reason != "UNIMPLEMENTED":
-            raise
-        settings = ()
+    settings = (await call("ListSettings", admin_pb2.ListSettingsRequest())).settings
     return QueueOptions.from_settings({each.name: each.value for each in settings})
 
 
@@ -46,9 +39,7 @@ async def declare_queue(
         and not (await read_defaults(call)).max_attempts
     ):
         try:
-            await _create_with_legacy_fallback(
-                call, name, key, options, replace(defaults, max_attempts=1), dead_letters=True
-            )
+            await _create(call, name, key, options, replace(defaults, max_attempts=1), dead_letters=True)
         except BrokerError as error:
             if error.reason != "QUEUE_EXISTS":
                 raise
@@ -56,13 +47,11 @@ async def declare_queue(
             log.warning("queue %s: the first failed attempt dead-letters a message; set max_attempts to choose", name)
             return
     try:
-        await _create_with_legacy_fallback(call, name, key, options, defaults, dead_letters=dead_letters)
+        await _create(call, name, key, options, defaults, dead_letters=dead_letters)
     except BrokerError as error:
         if error.reason != "QUEUE_EXISTS" or not defaults.specified():
             raise
-        await _create_with_legacy_fallback(
-            call, name, key, options, QueueOptions(), dead_letters=dead_letters
-        )  # A default need not match.
+        await _create(call, name, key, options, QueueOptions(), dead_letters=dead_letters)  # A default need not match.
 
 
 def build_definition(
@@ -128,50 +117,13 @@ def build_zero_max_messages_request(name: str, options: QueueOptions) -> queues_
     return queues_pb2.ConfigureQueueRequest(name=name, options=chosen | {"limits_exclude_unacked": True})
 
 
-async def _create_with_legacy_fallback(
+async def _create(
     call: _Call, name: str, key: str, options: QueueOptions, defaults: QueueOptions, *, dead_letters: bool
 ) -> None:
-    """Create a queue with the Queues service, falling back to the legacy MQEndpoints service for old members.
-
-    Release 0.1.0 has only MQEndpoints. In release 0.2.0, the two services encode the same options differently, so
-    Queues wrongly reports QUEUE_EXISTS for an identical queue that was created through MQEndpoints.
-
-    Raises:
-        BrokerError: the queue exists with other options, or the call failed.
-    """
+    """Create a queue, or raise BrokerError."""
     unset = {limit: value for limit, value in defaults.limits().items() if getattr(options, limit) is None}
     options = options.with_defaults(defaults)  # Members before release 0.5.0 know only explicit limits.
     method, request = plan_declaration(name, [key], options, dead_letters=dead_letters)
     if unset:
         request.defaults.CopyFrom(queues_pb2.PartialLimits(**unset))
-    try:
-        await call(method, request)
-        return
-    except BrokerError as error:
-        named = {option for option, value in options.specified().items() if value} | options.non_limit_options().keys()
-        if error.reason not in ("UNIMPLEMENTED", "QUEUE_EXISTS") or not named <= _ORIGINAL_OPTIONS:
-            raise
-        conflict = error if error.reason == "QUEUE_EXISTS" else None
-    size = options.max_messages or limits.QUEUE_MESSAGES_DEFAULT
-    for retry_limit in _to_legacy_retry_limits(options.max_attempts, dead_letters=dead_letters):
-        original = mq_pb2.QueueInfo(
-            routingKey=key, name=name, size=size, retryLimit=retry_limit, hasDLQueue=dead_letters
-        )
-        try:
-            await call("CreateQueue", original)
-            return
-        except BrokerError as error:
-            if error.reason != "QUEUE_EXISTS":
-                raise
-            conflict = conflict or error
-    assert conflict is not None
-    raise conflict
-
-
-def _to_legacy_retry_limits(max_attempts: int | None, *, dead_letters: bool) -> tuple[int, ...]:
-    """Return the legacy `retryLimit` values that encode `max_attempts`. With dead letters, 0 means one attempt."""
-    if dead_letters and max_attempts == 0:
-        return (limits.QUEUE_NUMBER_MAX,)
-    if dead_letters and max_attempts == 1:
-        return (1, 0)
-    return (max_attempts or 0,)
+    await call(method, request)

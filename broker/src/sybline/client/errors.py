@@ -127,14 +127,6 @@ def classify(error: grpc.aio.AioRpcError) -> Failure:
     return Failure(code, "", text)
 
 
-def make_rpc_error(code: grpc.StatusCode, reason: str, text: str) -> grpc.aio.AioRpcError:
-    """Build a gRPC error in a member's format, for a call that the client rejects locally."""
-    status = status_pb2.Status(message=text)
-    status.details.add().Pack(error_details_pb2.ErrorInfo(reason=reason))
-    trailers = grpc.aio.Metadata((_DETAILS_KEY, status.SerializeToString()))
-    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), trailers, details=text)
-
-
 def read_reason(error: grpc.aio.AioRpcError) -> str:
     """Return the error code that the member attached, such as QUEUE_FULL, or "" if no member responded."""
     return classify(error).reason

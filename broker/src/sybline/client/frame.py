@@ -8,12 +8,10 @@ from itertools import repeat
 from operator import itemgetter, mul
 from typing import Final, Self, TypeAlias
 
-from sybline.amqp_codec.properties import UNIQUE_RULE_HEADERS
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.headers import EncodedHeaders
 from sybline.client.order import IsOver
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions
-from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
@@ -80,7 +78,7 @@ class Frame:
         "is_done",
         "key",
         "keys",
-        "needs_release_after_0_2",
+        "has_options",
         "runs",
         "sequence",
         "size",
@@ -100,7 +98,7 @@ class Frame:
     def _clear(self) -> None:
         self.size = 0
         self.bodies: list[bytes] = []
-        self.needs_release_after_0_2 = False
+        self.has_options = False
         # The first message, the number of the key, the number of the headers, and the options.
         self.runs: list[tuple[int, int, int, PublishOptions]] = []
         self.key: str | None = None  # The key for which the next plain message may take the fast path.
@@ -113,23 +111,16 @@ class Frame:
         """Return whether the frame has messages whose confirm no caller awaits."""
         return len(self.waiting) < len(self.bodies)
 
-    @property
-    def has_unique_rules(self) -> bool:
-        """Whether a message carries its own rule of uniqueness, or names a schedule."""
-        return any(
-            name in UNIQUE_RULE_HEADERS or name == SCHEDULE_HEADER for each in self.headers for name, _ in each.items
-        )
-
     def add(self, key: str, body: bytes, headers: EncodedHeaders | None, options: PublishOptions) -> None:
         """Append a message."""
         is_plain = options is DEFAULT_OPTIONS
-        if not body or (not is_plain and options.needs_release_after_0_2):
-            self.needs_release_after_0_2 = True
+        if not body or (not is_plain and options.has_options):
+            self.has_options = True
         key_number = self.keys.setdefault((options.exchange, key) if options.exchange else key, len(self.keys))
         header_number = 0 if headers is None else self._header_set_index(headers)
         if not self.runs or self.runs[-1][1:] != (key_number, header_number, options):
             self.runs.append((len(self.bodies), key_number, header_number, options))
-        self.key = key if is_plain and not (header_number or self.needs_release_after_0_2) else None
+        self.key = key if is_plain and not (header_number or self.has_options) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
 
@@ -170,10 +161,10 @@ class Frame:
                 row_sizes += of_run
             key_numbers += repeat(key_number, rows)
             header_numbers += repeat(header_number, rows)
-            if self.needs_release_after_0_2:
+            if self.has_options:
                 row_options += repeat(options, rows)
         request = pb.PublishRequest(producer=producer, sequence=self.sequence, counts=counts, sizes=row_sizes)
-        if self.needs_release_after_0_2:
+        if self.has_options:
             self._add_option_columns(request, row_options)
         else:
             request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # only extended frames have exchanges
@@ -217,10 +208,6 @@ class Frame:
             else:
                 future.set_exception(error)
         return next(iter(errors.values()), None), skipped.values()
-
-    def has_stored_any_message(self, refusals: Sequence[pb.PublishRefusal]) -> bool:
-        """Return whether at least one message of this frame was stored, given the rejected ranges in `refusals`."""
-        return sum(len(self._to_message_indexes(refusal)) for refusal in refusals) < len(self.bodies)
 
     def _to_message_indexes(self, messages: pb.PublishRefusal | pb.PublishSkip) -> range:
         """Convert a range of sequence numbers to message indexes, clipped to this frame."""

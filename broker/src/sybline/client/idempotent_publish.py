@@ -62,7 +62,7 @@ async def publish_idempotently(
         rejection=_as_publish_error,
     )
     try:
-        if data and not headers and not options.needs_release_after_0_2:
+        if data and not headers and not options.has_options:
             # Older members have only this method, and it needs only the permission SubmitMessage.
             await call("SubmitMessage", mq_pb2.MessageInfo(routingKey=key, data=data))
             return None

@@ -63,7 +63,7 @@ class PublishOptions(NamedTuple):
     unique_headers: tuple[tuple[str, str], ...] = ()
 
     @property
-    def needs_release_after_0_2(self) -> bool:
+    def has_options(self) -> bool:
         """Whether any option needs a release after 0.2.0. The client implements `mandatory` and the headers."""
         return any(self[:-2])
 

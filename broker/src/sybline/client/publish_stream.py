@@ -42,8 +42,6 @@ SKIPPING_QUEUES_MAX: Final = 1_000  # `skipped` counts the skips of further queu
 # A frame between two acks takes two commits. It counts as this large, so that `send` waits before frames time out.
 ORDERED_FRAME_BYTES: Final = 128 * limits.KIB
 _PATH: Final = "/sybline.v1.Streams/Publish"
-_TOO_OLD: Final = "MEMBERS_TOO_OLD"
-_NO_ROUTING_KEYS: Final = "there is no routing key of number"  # How release 0.2.0 rejects an extended frame.
 # The producer and the frames that were in flight at each timeout, for as long as a caller keeps its error.
 timed_out: Final[WeakKeyDictionary[BrokerError, tuple[bytes, list[Frame]]]] = WeakKeyDictionary()
 
@@ -70,7 +68,6 @@ class PublishStream:
         self._call: Any = None  # of the open stream
         # Until a message of an extended frame is stored, members may end the stream for one. So it has no plain
         # messages, and is sent alone.
-        self._takes_extended = False
         self.skipped: Counter[str] = Counter()  # Of the messages that no caller awaited, by queue.
         self.duplicates: Counter[str] = Counter()  # Likewise.
         self._is_blocked = False  # An alarm has ended the last RPC.
@@ -135,7 +132,7 @@ class PublishStream:
 
     def _must_send_alone(self, frame: Frame) -> bool:
         """Return whether no other frame may be in flight with this one, since a member may fail the RPC over it."""
-        return _is_oversized(frame) or (frame.needs_release_after_0_2 and not self._takes_extended)
+        return _is_oversized(frame)
 
     def _assign_sequence(self, frame: Frame) -> None:
         frame.sequence = self._next
@@ -146,8 +143,6 @@ class PublishStream:
         while self._sent and self._sent[0].sequence + len(self._sent[0].bodies) <= response.confirmed + 1:
             frame = self._sent.popleft()
             self._bytes -= frame.size
-            if frame.needs_release_after_0_2 and not self._takes_extended:
-                self._takes_extended = frame.has_stored_any_message(response.refusals)
             error, skipping = frame.settle(response)
             if error is not None:
                 self.keep_error(error)
@@ -214,32 +209,6 @@ class PublishStream:
                 self.keep_error(error)
         self._drop_in_flight_frames()
         self._notify_progress()
-
-    def _fail_unsupported_frames(self, why: str) -> None:
-        """Fail the sent and queued frames that have options or empty bodies, after an old member has rejected one."""
-        text = f"publish options and empty bodies need release 0.3.0 on all members, so finish the upgrade first: {why}"
-        error = PublishError(text, _TOO_OLD, retryable=True)
-        # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.
-        is_unknown = self._sent[0].writes > 1
-        self._fail_in_flight_frames(_unknown_outcome_error(BrokerError(text, _TOO_OLD)) if is_unknown else error)
-        if self._open.needs_release_after_0_2:
-            self._seal_frame()
-        for frame in self._full:
-            if frame.needs_release_after_0_2:
-                self._bytes -= frame.size
-                if frame.fail(error):
-                    self.keep_error(error)
-        self._full = deque(frame for frame in self._full if not frame.needs_release_after_0_2)
-        self._notify_progress()
-
-    def _fail_unsupported_rules(self, why: str) -> None:
-        """Fail the sent frames at once, because an upgrade takes longer than the later messages should wait."""
-        text = f"a message's schedule or own rule of uniqueness needs release 0.8.0 on all members: {why}"
-        first = self._sent[0]
-        if first.writes > 1 or len(first.bodies) > 1:  # A member may have split the frame, and stored its first part.
-            self._fail_in_flight_frames(_unknown_outcome_error(BrokerError(text, _TOO_OLD)))
-        else:
-            self._fail_in_flight_frames(PublishError(text, _TOO_OLD, retryable=True))
 
     def _drop_in_flight_frames(self) -> None:
         self._sent.clear()
@@ -318,17 +287,6 @@ class PublishStream:
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
-            elif read_reason(error) == _TOO_OLD and self._sent and self._sent[0].has_unique_rules:
-                self._fail_unsupported_rules(error.details() or "")
-            elif (
-                self._sent
-                and self._sent[0].needs_release_after_0_2
-                and not self._takes_extended
-                and _is_cluster_too_old(error)
-            ):
-                self._fail_unsupported_frames(
-                    _describe_cluster_too_old(error, connection.members.address_of(session.channel))
-                )
             elif is_rejected and self._sent and _is_oversized(self._sent[0]):
                 self._fail_in_flight_frames(
                     PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT")
@@ -378,16 +336,6 @@ def _count_queues(counts: Counter[str], queues: tuple[str, ...]) -> None:
 def _is_oversized(frame: Frame) -> bool:
     """Return whether a frame exceeds the default body size limit, so that a member may reject it."""
     return frame.size > limits.BODY_BYTES_DEFAULT + MESSAGE_COST
-
-
-def _is_cluster_too_old(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the RPC ended because a member does not support publish options or empty bodies."""
-    reason = read_reason(error)
-    return reason == _TOO_OLD or (reason == "INVALID_ARGUMENT" and _NO_ROUTING_KEYS in (error.details() or ""))
-
-
-def _describe_cluster_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
-    return (error.details() or "") if read_reason(error) == _TOO_OLD else f"{address} runs an earlier release"
 
 
 def _unknown_outcome_error(error: BrokerError) -> BrokerError:

@@ -242,13 +242,10 @@ class Publisher(PublishStream):
             headers = {**headers, **dict(options.unique_headers)}
         encoded = self._encode_headers_cached(headers) if headers else None
         size = check_size(len(body), 0 if encoded is None else encoded.size)
-        needs_release_after_0_2 = not body or (options is not DEFAULT_OPTIONS and options.needs_release_after_0_2)
+        has_options = not body or (options is not DEFAULT_OPTIONS and options.has_options)
         if self._open.bodies and (
             self._open.size + size + MESSAGE_COST > FRAME_BYTES
-            or (
-                (needs_release_after_0_2 or self._open.needs_release_after_0_2)
-                and not self._may_share_frame(needs_release_after_0_2=needs_release_after_0_2)
-            )
+            or ((has_options or self._open.has_options) and len(self._open.bodies) >= limits.MARKED_ROWS_MAX)
         ):
             self._seal_frame()
         frame = self._open
@@ -261,16 +258,6 @@ class Publisher(PublishStream):
         elif len(frame.bodies) == 1 and not self._sent:
             self._may_send.set()
         return frame
-
-    def _may_share_frame(self, *, needs_release_after_0_2: bool) -> bool:
-        """Return whether a message may join the current batch, when publish options or empty bodies are involved.
-
-        Old members reject such messages, so they are batched separately until the cluster has accepted one.
-        """
-        frame = self._open
-        return len(frame.bodies) < limits.MARKED_ROWS_MAX and (
-            self._takes_extended or needs_release_after_0_2 == frame.needs_release_after_0_2
-        )
 
     def _encode_headers_cached(self, headers: Headers) -> EncodedHeaders:
         if type(headers) is not dict and not isinstance(headers, Mapping):  # The first test is much faster.

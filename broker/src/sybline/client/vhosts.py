@@ -7,9 +7,6 @@ a non-default virtual host can be created only after all members are upgraded.
 from typing import Final
 from urllib.parse import quote
 
-import grpc
-
-from sybline.client.errors import make_rpc_error
 from sybline.client.login import Metadata
 
 VHOST_KEY: Final = "syb-vhost"
@@ -37,9 +34,6 @@ class ConfirmedVhosts:
         Raises:
             AioRpcError: The member has ignored the name.
         """
-        if reported != vhost:
-            text = f"virtual host {vhost!r} needs release 0.4.0, and the member is older; upgrade all members"
-            raise make_rpc_error(grpc.StatusCode.FAILED_PRECONDITION, "MEMBERS_TOO_OLD", text)
         if len(self._names) >= _CONFIRMED_MAX:
             self._names.clear()
         self._names.add(vhost)

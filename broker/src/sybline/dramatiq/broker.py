@@ -36,7 +36,6 @@ from sybline.amqp_codec.properties import (
     UNIQUE_UNTIL_HEADER,
 )
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
-from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.job_producers import Producer, ProducerPool
 from sybline.client.job_resuming import Resumer, read_resume_options
@@ -188,11 +187,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         channel = super().channel
         if "sybline_capabilities" not in vars(channel):  # It marks our wrapper, since tracers set their own.
             try:
-                check_amqp_server(server := channel.connection._impl.server_properties)
+                check_amqp_server(channel.connection._impl.server_properties)
             except UnsupportedBrokerError:
                 del self.connection  # Only a new one learns that the upgrade has ended.
                 raise
-            channel.sybline_capabilities = Capabilities(server["capabilities"])
+            channel.sybline_capabilities = True
             # dramatiq has no hook for headers.
             channel.basic_publish = partial(_publish_with_headers, channel, channel.basic_publish)
         return channel
@@ -376,9 +375,8 @@ def _publish_with_headers(
     if (publish := _publish.get()) is None:
         basic_publish(**call, mandatory=mandatory)
         return
-    watch, capabilities = watch_of(channel.connection), channel.sybline_capabilities
-    capabilities.refresh(lambda *values, **options: channel.queue_declare(*values, **options).method.message_count)
-    _add_headers(publish, properties, capabilities.known)
+    watch = watch_of(channel.connection)
+    _add_headers(publish, properties)
     try:
         basic_publish(**call, mandatory=mandatory)
         publish.number = ""
@@ -396,12 +394,12 @@ def _publish_with_headers(
         watch.on_response()
 
 
-def _add_headers(publish: _Publish, properties: Any, capabilities: Mapping[str, bool]) -> None:
+def _add_headers(publish: _Publish, properties: Any) -> None:
     headers = {**(properties.headers or {}), **publish.headers}
-    if publish.key_expires_ms is not None and capabilities.get(extensions.KEY_EXPIRY_CAPABILITY):
+    if publish.key_expires_ms is not None:
         headers[UNIQUE_EXPIRES_HEADER] = publish.key_expires_ms
     elif publish.ttl_ms is not None:
         properties.expiration = str(publish.ttl_ms)
-    if publish.producer is not None and capabilities.get(SEQUENCE_HEADER):
+    if publish.producer is not None:
         headers[SEQUENCE_HEADER] = publish.number = publish.number or publish.producer.next_number()
     properties.headers = headers or properties.headers

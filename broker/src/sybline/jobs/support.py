@@ -10,18 +10,15 @@ from sybline import limits
 from sybline.amqp_codec.extensions import (
     JOB_DEFAULTS_ARGUMENT,
     JOB_HISTORY_ARGUMENT,
-    JOB_HISTORY_CAPABILITY,
     JOB_LIMITS_ARGUMENT,
-    JOB_LIMITS_CAPABILITY,
-    JOBS_CAPABILITY,
     KEEP_LIMITS_ARGUMENT,
+    RESUME_CAPABILITY,
 )
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.queue_options import BY_NAME
-from sybline.queue_options.job_limits import LIMITS_TOO_NEW
 from sybline.util.durations import write_duration
 
-TOO_OLD: Final = "this application needs Sybline 0.8.0 or later on all members; see `sybline members list`"
+TOO_OLD: Final = "this application needs Sybline 0.11.0 or later on all members; see `sybline members list`"
 log = logging.getLogger(__name__)
 
 
@@ -33,7 +30,7 @@ def check_amqp_server(properties: Mapping[str, Any]) -> None:
     """Raise UnsupportedBrokerError unless the server properties of a connection announce the features for jobs."""
     if (product := properties.get("product")) != "Sybline":
         raise UnsupportedBrokerError(f"this application is set up for Sybline, but its broker is {product}")
-    if not properties["capabilities"].get(JOBS_CAPABILITY):
+    if not properties["capabilities"].get(RESUME_CAPABILITY):
         raise UnsupportedBrokerError(TOO_OLD)
 
 
@@ -59,12 +56,8 @@ def job_defaults_arguments(
     Raises:
         UnsupportedBrokerError: the member would ignore the limits.
     """
-    if history_ms and not properties["capabilities"].get(JOB_HISTORY_CAPABILITY):
-        warn_of_missing_history(queue)
     arguments: dict[str, object] = {JOB_DEFAULTS_ARGUMENT: True}
     if request is not None:
-        if request.limits and not properties["capabilities"].get(JOB_LIMITS_CAPABILITY):
-            raise UnsupportedBrokerError(LIMITS_TOO_NEW)
         arguments |= {JOB_LIMITS_ARGUMENT: dict(request.limits), KEEP_LIMITS_ARGUMENT: request.keeps}
     return arguments | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
 

@@ -36,7 +36,6 @@ from sybline_operator.manifests.backup import (
 )
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.names import STORE_ANNOTATION
-from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.planning.reasons import HIBERNATED, Refusal
 from sybline_operator.resource.backup import Backup
 from sybline_operator.status import Condition
@@ -84,9 +83,7 @@ class Backups:
         self._requests = BackupRequests(api, wanted.names, now)
         self._rejected: dict[str, ApiError] = {}  # by component
 
-    def reconcile(
-        self, *, is_bootstrapped: bool, is_available: bool, too_old: str, is_asleep: bool = False
-    ) -> BackupReport:
+    def reconcile(self, *, is_bootstrapped: bool, is_available: bool, is_asleep: bool = False) -> BackupReport:
         """Apply `spec.backup` and return the backup status.
 
         `too_old` is the error for outdated members, or "". `is_asleep` suspends the schedules during a hibernation.
@@ -102,7 +99,7 @@ class Backups:
         jobs: list[ObservedJob] = []
         with self._record_rejection(BACKUP):
             jobs = self._list_jobs()
-            self._reconcile_requests(backup, jobs, is_available=is_available, too_old=too_old)
+            self._reconcile_requests(backup, jobs, is_available=is_available)
             self._clean_up_after_jobs(jobs)
         verifying = verify_cron_job(self._wanted, backup, has_backup=bool(self._before.get("lastSuccess")))
         for component, desired in ((BACKUP, cron_job(self._wanted, backup)), (VERIFY, verifying)):
@@ -182,9 +179,7 @@ class Backups:
             if error.status != HTTPStatus.FORBIDDEN:  # An operator that may not manage CronJobs has created none.
                 raise
 
-    def _reconcile_requests(
-        self, backup: Backup, jobs: Sequence[ObservedJob], *, is_available: bool, too_old: str
-    ) -> None:
+    def _reconcile_requests(self, backup: Backup, jobs: Sequence[ObservedJob], *, is_available: bool) -> None:
         """Update the status of unfinished SyblineBackups, and start the oldest one if no backup is running."""
         by_name = {job.name: job for job in jobs}
         running = next((job.name for job in jobs if job.phase == "Running" and job.component == BACKUP), "")
@@ -197,8 +192,6 @@ class Backups:
                 reach_crash_point("before-ReportBackup")
                 place = {"location": job.result.get("location"), "clusterUid": job.result.get("cluster_uid")}
                 report(job.phase, job.phase, job.problem, job=name, **_result_status_fields(job), **place)
-            elif too_old:
-                report("Failed", Refusal.MEMBERS_TOO_OLD, too_old)
             elif running:
                 report("Pending", "AnotherBackupRuns", f"waiting for the Job {running}")
             elif not is_available:
@@ -260,15 +253,6 @@ class Backups:
         if not success:
             return Condition(CONDITION, False, "NoBackupYet", text)
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))
-
-
-def why_members_too_old_for_backups(seen: ObservedCluster) -> str:
-    """Return an error message if any member's release is too old for online backups, else "".
-
-    The error makes a SyblineBackup fail immediately, instead of staying pending until the members are upgraded.
-    """
-    old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
-    return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""
 
 
 def _is_stuck_with_old_spec(job: ObservedJob, desired: Json) -> bool:

@@ -24,7 +24,6 @@ class AdminError(Exception):
 
     def __init__(self, call: str, error: BrokerError) -> None:
         super().__init__(f"{call}: {error.reason}: {error}")
-        self.is_too_old = error.reason in ("UNIMPLEMENTED", "MEMBERS_TOO_OLD")
         self.is_auth_failure = is_login_rejected(error) or isinstance(error, PermissionDeniedError)
 
 
@@ -131,12 +130,7 @@ class GrpcAdmin:
 
     def drain(self, member: int) -> bool:
         """Ask a member to drain its AMQP connections, and return whether to wait for it, or raise AdminError."""
-        try:
-            return bool(self._call("DrainMember", admin_pb2.DrainMemberRequest(id=member)).connections)
-        except AdminError as error:
-            if error.is_too_old:  # Releases before 0.7.0 are removed without a drain.
-                return False
-            raise
+        return bool(self._call("DrainMember", admin_pb2.DrainMemberRequest(id=member)).connections)
 
     def remove(self, member: int, expected_version: int) -> None:
         """Remove a member without forcing, or raise AdminError."""

@@ -7,7 +7,6 @@ from enum import StrEnum
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.planning.losses import (
     max_tolerated_failures,
     node_losses_tolerated_if_healthy,
@@ -27,7 +26,6 @@ _FIELDS: Final = {
     r"no PriorityClass with name": "spec.scheduling.priorityClassName",
     r'RuntimeClass "[^"]*" not found': "spec.podTemplate.runtimeClassName",
 }
-_WITHOUT_AMQP: Final = ("0.1.", "0.2.")  # The versions that members of earlier releases report.
 
 
 class DegradedReason(StrEnum):
@@ -62,7 +60,6 @@ def list_cluster_problems(
         *_report_rejected_publishes(seen),
         *_report_rejected_logins(seen),
         *_report_rejected_settings(seen),
-        *_report_image_too_old_for_amqp(seen),
         *sorted((*_pod_problems(seen, replicas), *_data_integrity_problems(seen)), key=_urgency),
         *_unhealthy_voters(seen),
         *_resource_alarms(seen),
@@ -209,20 +206,6 @@ def _report_rejected_settings(seen: ObservedCluster) -> Iterator[ClusterProblem]
         if status.settings_refused_because and pod not in outdated:
             text = f"{pod} rejects its configuration: {status.settings_refused_because}"
             yield ClusterProblem(Refusal.SETTINGS_REFUSED, text)
-
-
-def _report_image_too_old_for_amqp(seen: ObservedCluster) -> Iterator[ClusterProblem]:
-    """Report an image too old for `spec.amqp`, judged by the version reported by members that run it."""
-    workload = seen.workload
-    if workload is None or amqp_port_of(workload.template) is None:
-        return
-    current = {pod.name for pod in seen.pods if pod.template == workload.template_hash}
-    if any(status.version.startswith(_WITHOUT_AMQP) for pod, status in seen.statuses.items() if pod in current):
-        text = (
-            f"spec.amqp needs Sybline 0.3.0 or newer, but the image {image_of(workload.template)} is older and serves "
-            "no AMQP: set a newer spec.image, or remove spec.amqp"
-        )
-        yield ClusterProblem(Refusal.MEMBERS_TOO_OLD, text)
 
 
 def _replace_id_with_name(text: str, seen: ObservedCluster) -> str:

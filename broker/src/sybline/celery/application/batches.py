@@ -7,15 +7,12 @@ from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-from celery import uuid
 from celery.utils.threads import get_ident
 from kombu.exceptions import OperationalError
 
-from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.connections import as_kombu_error, close_in_time, new_send
 from sybline.celery.application.outgoing import OutgoingTask
 from sybline.celery.application.pipeline import Pipeline, can_pipeline, needs_own_channel, serialize
-from sybline.celery.application.task_headers import sent_chord
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.links import AmqpLink, link_of
 
@@ -51,8 +48,6 @@ class OpenBatch:
             self.report.sent += 1
             if is_pipelined:
                 self._pipeline.add(task)
-                if sent_chord.get() is not None and not (task.number or task.resend_key):
-                    self._pipeline.flush()  # Nothing prevents its copy, so at most one part is at risk.
             else:
                 self._pipeline.flush()
                 send_alone()
@@ -67,9 +62,6 @@ class OpenBatch:
 
     def _prepare(self, task: OutgoingTask) -> None:
         serialize(task)
-        headers = task.options["headers"]
-        if sent_chord.get() is not None and "task" in headers and UNIQUE_KEY_HEADER not in headers:
-            task.resend_key = uuid()
 
     def flush(self) -> None:
         """Wait for all confirms, or raise the error of the batch."""

@@ -38,7 +38,6 @@ class OutgoingTask:
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
     unanswered: dict[Any, Any] = field(default_factory=dict)  # See `unanswered_attempts`.
-    resend_key: str = ""  # Protects a part of a chord from that, on members before release 0.10.0.
     # A weak reference, because a result that is freed late cancels the wait of another one with its id.
     result: Callable[[], Any] | None = None
     send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.

@@ -16,10 +16,8 @@ from sybline.amqp_codec.extensions import DUPLICATE_TEXT, NACK_REASON_CODE
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.celery.application.connections import BlockedWriteError, WatchedConnection, write_in_time
 from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.task_headers import with_resend_key
 from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
 from sybline.celery.mixins import extend
-from sybline.client.job_capabilities import Capabilities
 from sybline.client.job_failover import RESPONSE_S, avoid
 from sybline.client.job_producers import Producer, ProducerPool
 
@@ -37,7 +35,6 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         if connection.confirm_publish:  # py-amqp has set a variant that waits. Any other wrapper is a tracer's.
             del self.basic_publish
         self.watch = connection.watch
-        self.capabilities = Capabilities(connection.server_capabilities)
         self.task: OutgoingTask | None = None  # The one that kombu is publishing.
         self.on_return: Callable[..., object] | None = None  # That of its producer.
         self.published = 0
@@ -55,10 +52,6 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         self.is_counting = False  # py-amqp opens a channel again after an error, without confirms.
         super().open()
 
-    @property
-    def has_numbers(self) -> bool:
-        return bool(self.capabilities.known.get(SEQUENCE_HEADER))
-
     def count_messages(self, queue: str, **options: Any) -> int:
         return int(self.queue_declare(queue, **options).message_count)
 
@@ -69,8 +62,6 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
     def basic_publish(self, message: Any, timeout: float | None = None, **options: Any) -> None:
         """Add the headers against copies, after kombu and tracers have added theirs."""
         task, self.task, properties = self.task, None, message.properties
-        if task is not None and task.resend_key and (task.may_have_copy or not task.number):
-            properties["application_headers"] = with_resend_key(message.headers, task.resend_key)
         if task is not None and task.number:
             properties["application_headers"] = {**message.headers, SEQUENCE_HEADER: task.number}
         connection, now_s = self.connection, monotonic()
@@ -288,12 +279,10 @@ class Pipeline:
             raise rejection
 
     def _write(self, channel: _ConfirmChannel, task: OutgoingTask) -> None:
-        if not (channel.has_numbers or channel.unconfirmed):
-            channel.capabilities.refresh(channel.count_messages)
-        if not (channel.has_numbers and task.number):
+        if not task.number:
             self._numbers = self._numbers or self._number_pool.acquire()
             task.may_have_copy |= task.state == "unconfirmed"
-            task.number = self._numbers.next_number() if channel.has_numbers else ""
+            task.number = self._numbers.next_number()
         task.state, channel.task, channel.on_return = "unconfirmed", task, self._producer.on_return
         usual, self._producer.channel = self._producer.channel, channel
         try:

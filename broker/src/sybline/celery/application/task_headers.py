@@ -7,7 +7,6 @@ from datetime import datetime
 from typing import Any, Final
 
 from celery._state import _task_stack
-from celery.app.task import Context
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, REDRIVEN_HEADER
@@ -16,11 +15,9 @@ from sybline.amqp_codec.properties import (
     DELIVERY_COUNT_HEADER,
     GROUP_HEADER,
     UNIQUE_EXPIRES_HEADER,
-    UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
-    UNIQUE_UNTIL_HEADER,
 )
 from sybline.celery.application.task_options import find_options
 from sybline.celery.envelope import ETA_HEADER
@@ -40,7 +37,6 @@ _DELIVERY_HEADERS: Final = (
 )
 _CHORD_POLL: Final = "celery.chord_unlock"
 _RESEND_KEY_PREFIX: Final = "resend/"
-_RESEND_KEY_MS: Final = 300_000
 # The header and the arguments of the chord that is being sent.
 sent_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("sent_chord", default=None)
 retry_cause: ContextVar[BaseException | None] = ContextVar("retry_cause", default=None)
@@ -162,17 +158,6 @@ class TaskHeaders:
         """Return the header with the exception that has caused a retry."""
         cause = retry_cause.get() if self._options.get("retries") else None
         return {} if cause is None else {ERROR_HEADER: describe_error(cause)}
-
-
-def with_resend_key(headers: dict[str, Any], key: str) -> dict[str, Any]:
-    """Add a key that no other call has, so that members without sequence numbers store a resent task once."""
-    return headers | {
-        UNIQUE_KEY_HEADER: f"{_RESEND_KEY_PREFIX}{key}",
-        UNIQUE_UNTIL_HEADER: "none",
-        UNIQUE_FOR_HEADER: _RESEND_KEY_MS,
-        # This becomes `request.headers`. So no worker copies the key to a retry or a subtask, even without `setup`.
-        "headers": Context(headers).headers or {},
-    }
 
 
 def _headers_of(request: Any) -> dict[str, Any]:

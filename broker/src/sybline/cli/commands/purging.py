@@ -1,23 +1,17 @@
 """`sybline queues purge`, which deletes no more than its user has confirmed."""
 
 from argparse import Namespace
-from typing import Final
 
-from sybline import limits
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import check_ids_stand_alone, list_conditions, read_filter
 from sybline.cli.commands.queue_messages import get_queue
-from sybline.cli.commands.scans import Counted, Jobs, describe_purged, note_others, read_limit, report_progress
-from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
+from sybline.cli.commands.scans import Counted, Jobs, describe_purged, note_others, read_limit
+from sybline.cli.member_client import CallFailed, MemberClient
 from sybline.cli.output import CommandResult
-from sybline.cli.signals import run_shielded
-from sybline.client.scans import Scan
 from sybline.queue_options import count_messages
 from sybline.queue_options.advice import JOB_MAY_RUN
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
-
-_ANY_COUNT: Final = 1 << 63
 
 
 async def preview_deletion(client: MemberClient, arguments: Namespace) -> str:
@@ -104,13 +98,7 @@ async def _purge_oldest(client: MemberClient, arguments: Namespace, most: int) -
     async def count_left() -> int:
         return _count_deletable((await get_queue(client, arguments.name)).counts, arguments)
 
-    try:
-        purged = (await _purge_in_steps(client, arguments, None, most, decode=False)).purged
-    except MemberTooOld as error:
-        if (left := await count_left()) > most:
-            text = f"the queue has {left:,} messages now, and a member before 0.8.0 cannot stop at {most:,}"
-            raise CommandFailed(f"{text}; --yes without --count deletes all") from error
-        return await _purge_at_once(client, arguments)
+    purged = (await _purge_in_steps(client, arguments, None, most, decode=False)).purged
     note_others(await count_left())
     return CommandResult(pb.PurgeQueueResponse(purged=purged), describe_purged(client, purged))
 
@@ -119,14 +107,7 @@ async def _purge_matching(
     client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter, most: int | None
 ) -> CommandResult:
     is_confirmed = most is not None
-    if not is_confirmed and (wanted.states or wanted.session):
-        most = _ANY_COUNT  # Release 0.7.0 would delete too many, and so it rejects the call.
-    try:
-        done = await _purge_in_steps(client, arguments, wanted, most, decode=is_confirmed)
-    except MemberTooOld:
-        if not most:
-            raise
-        done = await _purge_by_search(client, arguments, wanted, most)
+    done = await _purge_in_steps(client, arguments, wanted, most, decode=is_confirmed)
     if is_confirmed:
         left = await Jobs(client, arguments).count(arguments.name, wanted, ["state"])
         if not arguments.leased:  # The purge may have stopped before it met them.
@@ -141,35 +122,6 @@ async def _purge_matching(
     kept = f"\n{format_count(done.kept, 'matching message')} kept: {why}" if done.kept else ""
     shown = {"purged": done.purged, "kept": done.kept}
     return CommandResult(shown, describe_purged(client, done.purged) + kept, status=int(bool(kept)))
-
-
-async def _purge_by_search(
-    client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter, most: int
-) -> pb.PurgeMatchingResponse:
-    """For a member of release 0.7.0, which has no count: find all ids first, and then delete those."""
-    ids, done, size = list[int](), pb.PurgeMatchingResponse(), limits.MOVES_PER_COMMAND_MAX
-    leased = arguments.leased and (not wanted.states or pb.MESSAGE_STATE_LEASED in wanted.states)
-
-    def take(response: pb.FindMessagesResponse) -> bool:
-        ids.extend(each.id for each in response.messages if leased or each.state != pb.MESSAGE_STATE_LEASED)
-        del ids[most:]
-        return len(ids) == most
-
-    async def delete(batch: list[int]) -> None:
-        purge = pb.PurgeQueueRequest(name=arguments.name, ids=batch, leased=leased)
-        response = await client.call_with_retries("Queues.PurgeQueue", purge)
-        done.purged += response.purged
-        done.kept += len(response.kept_ids)
-
-    _, cursor = read_limit(arguments)
-    search = pb.FindMessagesRequest(name=arguments.name, filter=wanted, cursor=cursor, page_size=size, body_bytes_max=1)
-    await Jobs(client, arguments).run(Scan(search), take)
-    with report_progress(arguments, lambda: describe_purged(client, done.purged), is_change=True) as show:
-        for start in range(0, len(ids), size):
-            client.extend_deadline(arguments.timeout)
-            await run_shielded(delete(ids[start : start + size]))
-            show()
-    return done
 
 
 def _why_kept(arguments: Namespace) -> str:

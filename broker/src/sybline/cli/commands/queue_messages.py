@@ -14,7 +14,7 @@ from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
 from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_others, read_limit, report_progress
-from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
+from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
 from sybline.client.job_queues import name_failed_queue
@@ -144,14 +144,8 @@ async def _count_by(client: MemberClient, arguments: Namespace) -> Counts:
     """A table groups errors by cause, unless the filter names one. JSON keeps the whole texts, which scripts read."""
     wanted = read_filter(arguments)
     if "error" in arguments.by and arguments.output != "json" and not (wanted.error_type or wanted.cause):
-        for field in _ERROR_GROUPS:
-            by = [field if each == "error" else each for each in arguments.by]
-            try:
-                return await Jobs(client, arguments).count(arguments.name, wanted, by)
-            except CallFailed as error:
-                if "cannot count by" not in str(error) or field in str(error).partition(";")[2]:
-                    raise
-        print_diagnostics(["this member is before 0.8.0, and cannot group errors by type"], kind="note: ")
+        by = ["cause" if each == "error" else each for each in arguments.by]
+        return await Jobs(client, arguments).count(arguments.name, wanted, by)
     return await Jobs(client, arguments).count(arguments.name, wanted, arguments.by)
 
 
@@ -199,13 +193,7 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not list_conditions(wanted):
         return await _redrive_oldest(client, arguments, queue)
     most, cursor = read_limit(arguments)
-    try:
-        done = await Jobs(client, arguments).redrive(queue.name, wanted, most, to=arguments.to, cursor=cursor)
-    except MemberTooOld:
-        if list_conditions(wanted) != {"reason"}:
-            raise
-        print_diagnostics(["this member is before 0.7.0, and may not search all of a long queue"], kind="note: ")
-        return await _redrive_oldest(client, arguments, queue, wanted.reason)
+    done = await Jobs(client, arguments).redrive(queue.name, wanted, most, to=arguments.to, cursor=cursor)
     if arguments.counted and most and (left := await _count_redrivable(client, arguments, queue)):
         note_others(left.messages - done.kept)
     text = describe_moved(done.moved, queue.name)

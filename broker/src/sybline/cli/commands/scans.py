@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from sybline.cli.arguments import print_diagnostics
-from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient, MemberTooOld
+from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.signals import run_shielded
 from sybline.client.job_operations import JobOperations
 from sybline.client.scans import Scan, Take
@@ -20,7 +20,6 @@ from sybline.v1 import queues_pb2 as pb
 
 _PROGRESS_AFTER_S: Final = 1.0
 _ERASE_LINE: Final = "\r\x1b[K"
-_UNKNOWN: Final = ("does not know field", "has no condition")  # Release 0.7.0 has no reason for fields that it lacks.
 
 
 class Counted(NamedTuple):
@@ -85,16 +84,7 @@ class Jobs(JobOperations):
             return is_ended
 
         with report_progress(self.arguments, describe, is_change=is_change) as show:
-            try:
-                return await scan.collect(self.call, take, guard)
-            except MemberTooOld as error:
-                if is_change and scan.done:
-                    raise CommandFailed(str(error)) from error
-                raise
-            except CallFailed as error:
-                if scan.method == "PurgeMatching" and not scan.done and any(each in str(error) for each in _UNKNOWN):
-                    raise MemberTooOld(str(error)) from error
-                raise
+            return await scan.collect(self.call, take, guard)
 
     def _describe(self, scan: Scan) -> str:
         match scan.method:

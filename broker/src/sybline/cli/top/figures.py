@@ -101,12 +101,7 @@ class ClusterPoller:
     async def _list_by_vhost(self) -> dict[str, Sequence[queues_pb2.Queue]]:
         if self._vhost:
             return {self._vhost: await self._list_queues(self._vhost)}
-        try:
-            listed = await self._connection.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
-        except BrokerError as error:
-            if error.reason != "UNIMPLEMENTED":  # Members before release 0.4.0 have no virtual hosts.
-                raise
-            return {"": await self._list_queues("")}
+        listed = await self._connection.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
         found = {}
         for each in listed.vhosts:
             try:

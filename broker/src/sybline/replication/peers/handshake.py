@@ -37,7 +37,6 @@ _HAS_SECRET, _IS_BLANK, _IS_PROBE = 1, 2, 4
 # The other five bits of the flags are the newest state version that the sender supports, minus 1. Members of release
 # 0.1.0 leave them 0 and ignore them. More than 32 versions need another protocol version.
 _KNOWN_VERSION_SHIFT, _KNOWN_VERSION_MAX = 3, 32
-_FIRST_RELEASE_VERSION = 1  # the only state version that release 0.1.0 supports
 _PROOF_CONTEXT = b"sybline peer 1 "
 
 Judge = Callable[[Introduction], Rejection | None]
@@ -218,9 +217,7 @@ class Handshake:
         """Return the authentication proof over two hellos: the prover's (`speaker`) and the verifier's (`listener`)."""
         if not self._side.secret:
             return b""
-        is_first_release = self.other is not None and self.other.known_state_version == _FIRST_RELEASE_VERSION
-        secret = (self._side.earlier_secret if is_first_release else b"") or self._side.secret
-        return hmac.new(secret, _PROOF_CONTEXT + speaker + listener, hashlib.sha256).digest()
+        return hmac.new(self._side.secret, _PROOF_CONTEXT + speaker + listener, hashlib.sha256).digest()
 
 
 _KINDS = {bytes([kind]): kind for kind in RejectionKind}
