@@ -83,11 +83,8 @@ def __getattr__(name: str) -> Any:
         return import_module("importlib.metadata").version("sybline")
     if name == "celery":
         return import_module("sybline.celery")
-    if name[:1].isupper() or name == "__all__":  # `from sybline import limits` asks here too, and needs no client
-        old_names = import_module("sybline.client.compat").CLASSES
-        if name == "__all__":
-            return sorted((*_MODULES, *old_names))
-        name = old_names.get(name, name)
+    if name == "__all__":
+        return sorted(_MODULES)
     if name not in _MODULES:
         raise AttributeError(f"module 'sybline' has no attribute {name!r}")
     return getattr(import_module(f"sybline.client.{_MODULES[name]}"), name)

@@ -5,7 +5,7 @@ work.
 
 `broker.py` and `base_broker.py` are the public API, and `blocking.py` offers it without asyncio. `connection.py`
 handles logins and failover, and `publisher.py` and `subscription.py` run the streaming RPCs. `requester.py` builds
-request and reply on them. `compat.py` has the names of earlier versions.
+request and reply on them.
 
 `job_failover.py` and `job_producers.py` serve the connections of Celery and dramatiq, and import no gRPC.
 """

@@ -9,7 +9,6 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, Self, Unpack
 from weakref import finalize
 
-from sybline.client import compat
 from sybline.client.access import Access
 from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection
 from sybline.client.consumer import Consumer, check_prefetch, check_priority, read_consumer_timeout_ms
@@ -39,10 +38,9 @@ from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
 
-class BaseBroker(ExchangeMethods, JobMethods, compat.BrokerAliases):
+class BaseBroker(ExchangeMethods, JobMethods):
     """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
 
-    @compat.accepts_legacy_kwargs("patience_s")
     def __init__(
         self, access: Access, *, timeout: float = DEFAULT_TIMEOUT_S, open_channel: OpenChannel | None = None
     ) -> None:
@@ -326,7 +324,7 @@ class BaseBroker(ExchangeMethods, JobMethods, compat.BrokerAliases):
             BrokerError: with the reason `QUEUE_EXISTS` if the queue exists with other options, `INVALID_ARGUMENT` if
                 options conflict, or `MEMBERS_TOO_OLD` if an option needs all members upgraded.
         """
-        requested = QueueOptions.read(compat.rename_queue_options(options, dead_letters=dead_letters))
+        requested = QueueOptions.read(options)
         call, unset, key = self._calls_with_shared_timeout(timeout), QueueOptions.read(defaults or {}), key or name
         if unset.non_limit_options():
             raise ValueError(f"defaults may contain only queue limits, not {', '.join(unset.non_limit_options())}")

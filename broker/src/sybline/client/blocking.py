@@ -14,7 +14,7 @@ from functools import partial, wraps
 from typing import Any, Concatenate, Final, Unpack
 from weakref import finalize
 
-from sybline.client import compat, forks
+from sybline.client import forks
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
 from sybline.client.errors import BrokerError, ClosedError
@@ -171,7 +171,7 @@ def _make_blocking[**P, T](
     return call
 
 
-class BlockingBroker(compat.BrokerAliases):
+class BlockingBroker:
     """A synchronous connection to a cluster, with automatic failover. Use it in a `with` block, or call `close`.
 
     Its methods are those of `Broker`, which documents their parameters. After a fork, the child process reconnects

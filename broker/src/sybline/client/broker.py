@@ -3,10 +3,10 @@
 import os
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from sybline.addresses import parse_member_address
-from sybline.client import compat, environment, url
+from sybline.client import environment, url
 from sybline.client.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
@@ -31,7 +31,6 @@ class Broker(BaseBroker):
         return BlockingBroker(self)
 
 
-@compat.accepts_legacy_kwargs("patience_s")
 def connect(
     *addresses: str,
     username: str = "",
@@ -97,10 +96,6 @@ def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
         return url.parse_url(addresses[0], name="the URL")
     found = (None if addresses and has_login else environment.read_url()) or _DEFAULT_URL
     return replace(found, addresses=tuple(map(parse_member_address, addresses)) or found.addresses)
-
-
-def __getattr__(name: str) -> Any:
-    return compat.find_old_class(name, globals())
 
 
 def _load_certificates(ca: Path | str | None, certificate: tuple[Path | str, Path | str] | None) -> Certificates:

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Literal, NamedTuple, TypeAlias
 
-from sybline.client.compat import MessageAliases
 from sybline.client.headers import NO_HEADERS, Headers, decode_headers
 from sybline.v1 import streams_pb2 as pb
 
@@ -56,7 +55,7 @@ _Envelope: TypeAlias = tuple[str, str, int, str]
 DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | Literal[False] | None, _Envelope]
 
 
-class Delivered(MessageAliases):
+class Delivered:
     """The read-only part of a delivered message.
 
     Attributes:

@@ -10,7 +10,6 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
     status_pb2,
 )
 
-from sybline.client import compat
 from sybline.client.retries import Failure
 from sybline.errors import name_alarm_limit
 
@@ -18,7 +17,7 @@ _DETAILS_KEY: Final = "grpc-status-details-bin"
 MEMBER_TOO_OLD_TEXT: Final = "the member runs an earlier release that lacks this feature; upgrade all members first"
 
 
-class BrokerError(compat.ErrorAliases, Exception):
+class BrokerError(Exception):
     """The base of all errors that the client raises for a failed call.
 
     Attributes:
@@ -27,7 +26,6 @@ class BrokerError(compat.ErrorAliases, Exception):
         outcome_unknown: Whether the call may have taken effect despite the error.
     """
 
-    @compat.accepts_legacy_kwargs("may_retry")
     def __init__(self, text: str, reason: str, *, retryable: bool = False, outcome_unknown: bool = False) -> None:
         super().__init__(text)
         self.reason = reason
@@ -109,10 +107,6 @@ class ClosedError(BrokerError):
 
     def __init__(self, text: str = "the broker is closed", reason: str = "CLOSED", **flags: bool) -> None:
         super().__init__(text, reason, **flags)
-
-
-def __getattr__(name: str) -> Any:
-    return compat.find_old_class(name, globals())
 
 
 def classify(error: grpc.aio.AioRpcError) -> Failure:

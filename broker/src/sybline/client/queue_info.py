@@ -4,13 +4,12 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from sybline.client import compat
 from sybline.queue_options import QueueOptions
 from sybline.v1 import queues_pb2
 
 
 @dataclass(frozen=True, slots=True)
-class QueueInfo(compat.QueueInfoAliases):
+class QueueInfo:
     """The message counts and the options of a queue.
 
     Attributes:

@@ -33,7 +33,7 @@ from sybline import limits
 from sybline.conventions.claims import ClaimKind, split_claim
 from sybline.conventions.exchange_kinds import kind_from_proto
 from sybline.conventions.role_names import per_user_role_name
-from sybline.definitions.spellings import SETTINGS_PREFIX, Spelling, rename_limits_for_export
+from sybline.definitions.spellings import SETTINGS_PREFIX, rename_limits_for_export
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
@@ -240,29 +240,29 @@ class Definitions:
         owner = queue.removesuffix(limits.DEAD_LETTER_SUFFIX)
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
 
-    def as_content(self, spelling: Spelling = "new") -> dict[str, Any]:
+    def as_content(self) -> dict[str, Any]:
         """Return this cluster's definitions file as a dict. Empty sections that old releases lack are omitted."""
         roles = {
             name: rights | ({"expressions": self.expressions[name]} if name in self.expressions else {})
             for name, rights in self.roles.items()
         }
         values = {name: _export_setting(value) for name, value in self.settings.items()}
-        settings = rename_limits_for_export(values, spelling, SETTINGS_PREFIX)
+        settings = rename_limits_for_export(values, SETTINGS_PREFIX)
         inactive = self.inactive_tags
         users = {
             name: user | ({"inactive_tags": sorted(inactive[name])} if name in inactive else {})
             for name, user in self.users.items()
         }
-        content = {**self._export_contents(spelling), "roles": roles, "users": users, "settings": settings}
+        content = {**self._export_contents(), "roles": roles, "users": users, "settings": settings}
         vhosts = {
             name: each.options
-            | ({} if name == self.default_vhost else {**each._export_contents(spelling), "users": each.users})
+            | ({} if name == self.default_vhost else {**each._export_contents(), "users": each.users})
             for name, each in self.vhosts.items()
             if each.options or name != self.default_vhost
         }
         return content | ({"vhosts": vhosts} if vhosts else {})
 
-    def _export_contents(self, spelling: Spelling) -> dict[str, Any]:
+    def _export_contents(self) -> dict[str, Any]:
         """Return the queue, exchange and policy sections for an export of this virtual host."""
         queues = {}
         for name, queue in self.queues.items():
@@ -277,7 +277,7 @@ class Definitions:
                 queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
         lasting = self.without({("exchanges", name): DECLARER for name in self.find_temporary_exchanges()})
         later = {section: found for section in CONTENT_SECTIONS[1:] if (found := getattr(lasting, section))}
-        return {"queues": {name: rename_limits_for_export(queue, spelling) for name, queue in queues.items()}, **later}
+        return {"queues": {name: rename_limits_for_export(queue) for name, queue in queues.items()}, **later}
 
 
 def build_exchange_entry(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:

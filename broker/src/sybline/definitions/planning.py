@@ -27,7 +27,6 @@ from sybline.definitions.model import (
     build_vhost_options,
     definitions_from_responses,
 )
-from sybline.definitions.spellings import Spelling
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 
@@ -108,9 +107,7 @@ async def _add_policies(call: Calling, defined: Definitions) -> Definitions:
     return defined
 
 
-async def export_definitions(
-    call: VhostApiCall, *, password_hashes: bool, spelling: Spelling = "new"
-) -> tuple[dict[str, Any], list[str]]:
+async def export_definitions(call: VhostApiCall, *, password_hashes: bool) -> tuple[dict[str, Any], list[str]]:
     """Return the content of a file that describes the cluster, and a warning for each thing that it cannot express.
 
     Raises:
@@ -118,7 +115,7 @@ async def export_definitions(
     """
     current = await fetch_definitions(call, password_hashes=password_hashes)
     _check_vhosts_readable(current, current.vhosts)
-    return current.as_content(spelling), [*_warn_of_export_omissions(current)]
+    return current.as_content(), [*_warn_of_export_omissions(current)]
 
 
 def _warn_of_export_omissions(current: Definitions) -> Iterator[str]:

@@ -42,7 +42,7 @@ async def _export(dispatch: Dispatch, request: Request) -> Response:
         _read_boolean_parameter(request, "password_hashes"),
     )
     try:
-        content, warnings = await export_definitions(call, password_hashes=password_hashes, spelling="both")
+        content, warnings = await export_definitions(call, password_hashes=password_hashes)
     except InvalidDefinitions as error:
         raise call_error("PERMISSION_DENIED", "{}", TrustedText(error), reason="FORBIDDEN") from error
     # The body must stay a file that every release can apply.

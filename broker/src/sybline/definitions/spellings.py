@@ -7,12 +7,10 @@ the original: once the edit is applied, the unedited value would differ, and a s
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final
 
 from sybline import limits
 from sybline.queue_options import LIMITS, InvalidOption
-
-Spelling: TypeAlias = Literal["old", "new", "both"]
 
 NO_LIMIT: Final = "no limit"  # The largest `max_messages` of a queue, under its new name.
 EXPORTED: Final = "exported_limits"  # The record, such as "max_messages=500 max_attempts=3".
@@ -20,17 +18,12 @@ SETTINGS_PREFIX: Final = "queues."  # The settings for the limits have the same 
 _RECORDED: Final = re.compile(rf"({'|'.join(each.name for each in LIMITS)})=([0-9]{{1,20}})")
 
 
-def rename_limits_for_export(entry: Mapping[str, Any], spelling: Spelling, prefix: str = "") -> dict[str, Any]:
+def rename_limits_for_export(entry: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Rename the limits of a queue or of the settings from their old names to those that an export uses."""
-    if spelling == "old":
-        return dict(entry)
     names = {prefix + each.key: each.name for each in LIMITS if prefix + each.key in entry}
     spelled = {prefix + names[key] if key in names else key: value for key, value in entry.items()}
     if spelled.get("max_messages") == limits.QUEUE_NUMBER_MAX:
         spelled["max_messages"] = NO_LIMIT
-    if spelling == "both" and names:
-        spelled |= entry
-        spelled[prefix + EXPORTED] = " ".join(f"{name}={entry[key] or 0}" for key, name in names.items())
     return spelled
 
 

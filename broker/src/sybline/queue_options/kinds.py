@@ -127,7 +127,6 @@ class Limit(Number):
     """Max messages, bytes or attempts. A cluster setting gives the default, and 0 means no limit."""
 
     key: str  # in the proto message QueueLimits, in exports and in the setting; also an alias of flag and name
-    python_alias: str = ""  # the keyword of release 0.2.0
     stored: str  # the attribute of commands and of QueueStats
     stored_no_limit: int = 0
     unit: Literal["messages", "bytes", "attempts"]

@@ -38,7 +38,6 @@ class QueueOptions:
             since=1,
             widened=Widening(since=4, earlier=range(1, 1 << 63)),
             key="messages",
-            python_alias="size",
             stored="size",
             unit="messages",
             minimum=1,
@@ -67,7 +66,6 @@ class QueueOptions:
         Limit(
             since=1,
             key="deliveries",
-            python_alias="retry_limit",
             stored="retry_limit",
             stored_no_limit=-1,
             unit="attempts",

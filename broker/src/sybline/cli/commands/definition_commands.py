@@ -18,17 +18,15 @@ from sybline.definitions.rabbitmq.accounts import UserImportOptions
 from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
 from sybline.definitions.rabbitmq.omissions import describe_omissions
 from sybline.definitions.rabbitmq.readiness import build_import_report
-from sybline.definitions.spellings import Spelling
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
 
 async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the definitions of the cluster."""
-    spelling: Spelling = "old" if arguments.old_keys else "both" if arguments.output == "json" else "new"
     try:
         content, warnings = await export_definitions(
-            _build_caller(client, arguments), password_hashes=arguments.password_hashes, spelling=spelling
+            _build_caller(client, arguments), password_hashes=arguments.password_hashes
         )
     except InvalidDefinitions as error:
         raise CommandFailed(str(error)) from error
@@ -98,7 +96,7 @@ async def import_rabbitmq_definitions(client: MemberClient, arguments: Namespace
     }
     parts = (
         _format_changes(changes) or "nothing to change",
-        describe_omissions(converted.omissions) if arguments.repair else report.describe(),
+        report.describe(),
         "This was a dry run; nothing was changed." if arguments.dry_run else "",
     )
     return CommandResult(data, "\n\n".join(filter(None, parts)))
@@ -152,7 +150,6 @@ async def _plan_import(
             arguments.export,
             logins,
             is_dry_run=is_dry_run,
-            is_repair=arguments.repair,
         )
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error

@@ -40,11 +40,6 @@ def add_to(commands: Any) -> None:
         help="include password hashes, so that users keep their passwords in a cluster with the same pepper; "
         "needs the role ROOT",
     )
-    export.add_argument(
-        "--old-keys",
-        action="store_true",
-        help="name the limits only messages, bytes and deliveries, for scripts written before release 0.4.0",
-    )
     for name, text in (("diff", "show what apply would change"), ("apply", "make the cluster match the file")):
         parser = add_lazy_admin_command(actions, _MODULE, name, text, has_steps=True)
         parser.add_argument("file", type=trim_path, metavar="FILE", help="YAML or JSON; - for standard input")
@@ -85,8 +80,6 @@ def _add_import(actions: Any) -> None:
         help="has password files named like new users; a user without one keeps its password from RabbitMQ",
     )
     parser.add_argument("--guest", action="store_true", help="also import guest, who can then log in from any address")
-    text = "only give the queues that release 0.3.0 or 0.4.0 imported their types and arguments, and create nothing"
-    parser.add_argument("--repair", action="store_true", help=text)
     parser.add_argument("--dry-run", action="store_true", help="show the changes and the report, and change nothing")
     parser.set_defaults(prepare=_read_export)
 
@@ -139,8 +132,6 @@ def _read_export(arguments: Any) -> None:
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.rabbitmq.accounts import UserImportOptions, read_passwords
 
-    if arguments.repair and (arguments.passwords or arguments.guest):
-        raise UsageError("--repair does not change users; leave out --passwords and --guest")
     try:
         arguments.export = _parse_export(*_read_export_from_file_or_url(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}

@@ -81,33 +81,6 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
     return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
 
 
-def convert_existing_queues_for_repair(export: RabbitExport, current: Definitions) -> Conversion:
-    """Like `convert`, but only for queues that an earlier release imported. Deleted objects are not recreated."""
-    contents: dict[str, Definitions] = {}
-    omissions: list[Omission] = []
-    queues: dict[str, list[str]] = {}
-    for vhost in export.vhosts:
-        is_missing = vhost.name not in current.vhosts
-        key = "" if vhost.name == current.default_vhost or (export.is_selected and is_missing) else vhost.name
-        if key and is_missing:
-            omissions.append(Omission(f"virtual host {key}", "the cluster lacks it, and a repair creates nothing"))
-            continue
-        has = current.vhosts[key] if key else current
-        remaining = replace(
-            vhost,
-            queues=[each for each in vhost.queues if each.name in has.queues],
-            policies=[each for each in vhost.policies if each.name in has.policies],
-            operator_policies=[each for each in vhost.operator_policies if each.name in has.operator_policies],
-            exchanges=[],
-            bindings=[],
-        )
-        topology = RabbitTopology(remaining, has)
-        contents[key] = replace(_NOTHING, queues=topology.queues, options=has.options)
-        omissions += (each.in_vhost(key) for each in topology.omissions)
-        queues[vhost.name] = sorted(topology.queue_names)
-    return Conversion(replace(contents.pop("", _NOTHING), vhosts=contents), omissions, queues, Counter())
-
-
 def _list_lost_vhost_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
     """Yield the options that are lost if a virtual host is imported into the default one."""
     remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
@@ -163,7 +136,7 @@ class _VhostOptions:
 
 
 async def plan_import(
-    call: VhostApiCall, export: RabbitExport, logins: UserImportOptions, *, is_dry_run: bool, is_repair: bool = False
+    call: VhostApiCall, export: RabbitExport, logins: UserImportOptions, *, is_dry_run: bool
 ) -> tuple[ChangePlan, Conversion]:
     """Return an import's change plan and its conversion, after a successful dry run on a copy of the cluster.
 
@@ -171,7 +144,7 @@ async def plan_import(
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    converted = convert_existing_queues_for_repair(export, current) if is_repair else convert(export, current, logins)
+    converted = convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
     plan = await plan_changes_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)
     return replace(plan, warnings=[]), converted

@@ -1,20 +1,15 @@
 """Looks up, in this member's state machine, the existing objects that entries of a RabbitMQ export refer to."""
 
-import json
-
 from sybline.api.admin.exchanges import describe_exchange
 from sybline.api.admin.queues import queue_to_proto
 from sybline.conventions.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.definitions.model import (
     CONSUMERS,
-    POLICY_SECTIONS,
     Definitions,
     build_exchange_entry,
-    build_policy_entry,
     build_queue_entry,
 )
 from sybline.definitions.rabbitmq.export import RabbitVhost
-from sybline.state_machine.declared.arguments import DEFAULT_TYPES
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.routing.exchanges import Binding
@@ -44,24 +39,8 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         )
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
-        elif part.queues and "type" not in found.queues[name]:
-            _add_policies(found, names, name)
     _add_exchanges(found, names, part)
     return found
-
-
-def _add_policies(found: Definitions, names: VhostReads, queue: str) -> None:
-    """Add the policies that could match a queue to `found`.
-
-    They are needed to restore the type and arguments of a queue that an earlier release imported without them.
-    """
-    for kind in DEFAULT_TYPES:
-        for section, policy in zip(POLICY_SECTIONS, names.queue_policies(queue, kind), strict=True):
-            if policy is not None:
-                defined = build_policy_entry(
-                    policy.pattern, json.loads(policy.definition), policy.apply_to, policy.priority
-                )
-                getattr(found, section)[policy.name] = defined
 
 
 def _add_exchanges(found: Definitions, names: VhostReads, part: RabbitVhost) -> None:

@@ -1,6 +1,5 @@
 """Converts a virtual host's RabbitMQ policies, and finds a queue's effective policy before and after the import."""
 
-import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -150,42 +149,6 @@ class RabbitPolicies:
     def effective_keys_after_import(self, name: str, kind: str) -> dict[str, Any]:
         """Return the policy keys that apply to `name` after the import. `kind` is a queue type or EXCHANGE."""
         return self._afterwards.match(name, kind).definition()
-
-    def effective_keys_as_exported(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `effective_keys_after_import`, but use the exported version of policies since changed in the cluster."""
-        return self._imported.match(name, kind).definition()
-
-    def effective_keys_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
-        """Return the policy keys that apply to a queue in RabbitMQ, according to the export.
-
-        Raises:
-            ValueError: a policy that matches has a value which Sybline does not support.
-        """
-        return policy_keys.merge_with_operator_policy(
-            *(self._find_exported_definition(section, name, kind) for section in POLICY_SECTIONS)
-        )
-
-    def _find_exported_definition(self, section: str, name: str, kind: str) -> policy_keys.Definition:
-        matching = [
-            each.policy for each in self._exported[section] if kind in each.kinds and each.pattern.matches(name)
-        ]
-        if not matching:
-            return {}
-        chosen, named = matching[0], describe_object(section, matching[0].name)
-        for other in matching[1:]:
-            if other.priority == chosen.priority and other.definition != chosen.definition:
-                reason = (
-                    f"{named} is used, but {other.name} has the same priority, and RabbitMQ may use either; give them "
-                    "different priorities"
-                )
-                self.omissions[Omission(f"queue {name}", reason, is_partial=True)] = None
-        definition = {key: value for key, value in _supported_policy_keys(chosen).items() if key in QUEUE_KEYS}
-        try:
-            if definition:
-                policy_keys.read_definition(json.dumps(definition), is_operator=False)
-        except ValueError as error:
-            raise ValueError(f"{named}: {error}") from error
-        return definition
 
 
 def _supported_policy_keys(policy: RabbitPolicy) -> Definition:

@@ -111,12 +111,6 @@ class RabbitTopology:
             self.queues[name] = converted.entry
             of_policy = self.policies.effective_keys_after_import(name, converted.kind).get("dead-letter-exchange", "")
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
-        elif repaired := converted.repair(has):
-            self.queues[name] = repaired
-            if differences := converted.describe_differences(repaired):
-                self._note_partial_import(
-                    f"queue {name}", f"it is repaired, and keeps options that the export lacks ({differences})"
-                )
         elif differences := converted.describe_differences(has):
             remedy = "change it with `sybline definitions apply`, which keeps its messages"
             raise ValueError(

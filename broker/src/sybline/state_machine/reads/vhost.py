@@ -104,10 +104,6 @@ class VhostReads:
         found = self._vhost.policies.rows.get((is_operator, name))
         return None if found is None else found.stored
 
-    def queue_policies(self, queue: str, kind: str) -> PolicyMatch:
-        """Return the policies that would match a queue if it had this type."""
-        return self._vhost.policies.match(queue, kind)
-
     def exchange_policy(self, exchange: str) -> PolicyMatch:
         """Return the policies that match an exchange."""
         return self._vhost.policies.match(exchange, EXCHANGE)
