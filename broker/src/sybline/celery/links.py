@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from kombu.exceptions import InconsistencyError
 
@@ -14,48 +14,6 @@ from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
-
-
-class BrokerLink(Protocol):
-    """The operations that kombu's interface lacks."""
-
-    def check_broker(self, channel: Any) -> None:
-        """Raise UnsupportedBrokerError if the broker is too old, or another product."""
-
-    def publish(self, channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
-        """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
-
-    def set_job_defaults(
-        self, channel: Any, queue: str, history_ms: int | None, request: LimitsRequest | None = None
-    ) -> None:
-        """Give a queue the job defaults, or raise UnsupportedBrokerError or one of the transport's channel errors."""
-
-    def has_slots(self, channel: Any) -> bool:
-        """Return whether the broker supports `set_slots`."""
-
-    def set_slots(self, channel: Any, count: int, order: Sequence[str]) -> None:
-        """Limit the unacked tasks of all consumers of a channel, without waiting. Call this before they start."""
-
-    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
-        """Set the error text and the ending for the ack or reject that follows, without waiting."""
-
-    def is_last_attempt(self, message: Any) -> bool:
-        """Return whether requeuing a message would dead-letter it."""
-
-    def watch_orphans(self, consumer: Any, on_orphan: Callable[..., object]) -> Callable[[], None] | None:
-        """Return a function that polls for the orphans of a kombu consumer without waiting, if the broker has any.
-
-        `on_orphan` gets a message, and a function that ends its claim and takes `is_stored`. Any thread may call it.
-        """
-
-    def is_redriven(self, message: Any) -> bool:
-        """Return whether a message has come back from the dead letters."""
-
-    def expires_keys(self, channel: Any) -> bool:
-        """Return whether the cluster reads the header `x-unique-expires`."""
-
-    def free_key(self, channel: Any, queue: str, key: str) -> None:
-        """Free the unique key of a running task, and wait for the commit. Before state version 9, do nothing."""
 
 
 class AmqpLink:
@@ -145,7 +103,7 @@ def lease_of(message: Any) -> Lease | None:
     return getattr(message, "sybline_lease", None)
 
 
-def link_of(connection: Any) -> BrokerLink | None:
+def link_of(connection: Any) -> AmqpLink | None:
     """Return the link for a kombu connection, or None for `memory://`. This does not connect.
 
     Raises:
@@ -154,12 +112,7 @@ def link_of(connection: Any) -> BrokerLink | None:
     driver = connection.transport.driver_name
     if driver == "py-amqp":
         return AmqpLink()
-    if driver == "sybline":
-        link: BrokerLink = connection.transport.link
-        return link
     if driver == "memory":
         return None
-    text = (
-        f"sybline.celery.setup needs a broker URL with amqp://, sybline:// or memory://, but the transport is {driver}"
-    )
+    text = f"sybline.celery.setup needs a broker URL with amqp:// or memory://, but the transport is {driver}"
     raise UnsupportedBrokerError(text)

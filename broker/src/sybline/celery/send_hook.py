@@ -8,5 +8,3 @@ from typing import Any, Final, TypeAlias
 # It gets a task's name, the keywords of `send_task`, and the function that sends the task with such keywords.
 SendHook: TypeAlias = Callable[[str, dict[str, Any], Callable[[dict[str, Any]], Any]], Any]
 send_hook: Final[ContextVar[SendHook | None]] = ContextVar("send_hook", default=None)
-# Here `sybline://` keeps what it needs to resend that task, because kombu replaces the transport between attempts.
-unanswered_attempts: Final[ContextVar[dict[Any, Any] | None]] = ContextVar("unanswered_attempts", default=None)

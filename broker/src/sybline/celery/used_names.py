@@ -63,15 +63,6 @@ USED: Final = {
         "django_celery_beat.schedulers:ModelEntry": "_default_now()",
         "django_celery_beat.models:PeriodicTask": "_default_manager _meta",
     },
-    "transport": {
-        "kombu.utils.url": "_parse_url(url)",
-        "kombu.transport.virtual:Channel": "_inplace_augment_message(message,exchange,routing_key)",
-    },
-    "transport's worker": {
-        "celery.concurrency.prefork:TaskPool": "_pool",
-        "billiard.pool:Pool": "_putlock _max_memory_per_child _maxtasksperchild _on_ready_counters",
-        "billiard.pool:ApplyResult": "_accept_callback _accepted",
-    },
 }
 log = logging.getLogger(__name__)
 

@@ -49,18 +49,6 @@ class BlockingMessage(Delivered):
         """Whether the message may be redelivered, because its consumer lost the lease before the ack."""
         return self._message.is_lost
 
-    def _wait_for_resume(self, timeout_s: float) -> bool:
-        """If the consume RPC has broken, block until the reconnect shows whether this message is still leased.
-
-        Return False if the timeout passes first.
-        """
-        ends_s = time.monotonic() + timeout_s
-        while self._message._is_awaiting_resume:
-            if time.monotonic() >= ends_s:
-                return False
-            time.sleep(RESUME_POLL_S)
-        return True
-
     @property
     def offset(self) -> int | None:
         """The offset of the message in its stream, or None if it comes from an ordinary queue."""
@@ -124,12 +112,6 @@ class BlockingMessage(Delivered):
             ValueError: The message has no header `reply-to`.
         """
         self._loop.run(self._message.reply, body, headers, timeout=timeout)
-
-    def _reject_with_ending(self, *, error: str, wait: bool = False) -> None:
-        self._send_ack_or_nack(partial(self._message._settle, "rejected", error=error), wait, None)
-
-    def _ack_as_failed(self, *, error: str, wait: bool = False) -> None:
-        self._send_ack_or_nack(partial(self._message._ack_as_failed, error), wait, None)
 
     def _describe_exception(self, error: BaseException) -> str:
         return self._message._describe_exception(error)

@@ -10,7 +10,6 @@ from sybline.client.status import log
 from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, queues_pb2
 
-JOBS_SINCE: Final = 8  # The state version with job defaults, and with a message's own rule of uniqueness.
 # Release 0.2.0 has none of these.
 OPTION_METHODS: Final = ("Queues.DeclareQueue", "Queues.ConfigureQueue", "Queues.DefineQueue", "Queues.ConfigureGroups")
 _Call = Callable[[str, object], Awaitable[Any]]

@@ -99,10 +99,6 @@ class Delivered:
         return self._info[4] or None
 
     @property
-    def _is_redriven(self) -> bool:
-        return self._info[4] is False
-
-    @property
     def exchange(self) -> str:
         """The exchange that the message was published to, or "" for the default exchange."""
         return self._info[5][0]

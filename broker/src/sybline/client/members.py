@@ -147,10 +147,6 @@ class Members:
         finally:
             self._streams.remove((channel, move))
 
-    def list_channels_in_use(self) -> set[grpc.aio.Channel]:
-        """Return the current member's channel, and those of streaming RPCs that began on another one."""
-        return {self.get().channel, *(channel for channel, _ in self._streams)}
-
     def leave_silent_member(self, channel: grpc.aio.Channel) -> None:
         """Move all consumers off a channel whose member has stopped responding to one of them.
 

@@ -110,11 +110,6 @@ class Message(Delivered):
         return self._stream.find_owning_stream(self.id, self._request)
 
     @property
-    def _is_awaiting_resume(self) -> bool:
-        """Whether the consume RPC has broken, and only the reconnect will show if the message is still leased."""
-        return self._find_owning_stream()[0].is_suspended
-
-    @property
     def offset(self) -> int | None:
         """The offset of the message in its stream, or None if it comes from an ordinary queue."""
         return None if self._stream.missed is None else self.id
@@ -154,10 +149,6 @@ class Message(Delivered):
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.
         """
         return self._settle("rejected", timeout, 0, describe_error(error))
-
-    def _ack_as_failed(self, error: str, *, timeout: float | None = None) -> Confirmation:
-        """Ack a job that has not succeeded, with the text for its record in the job history."""
-        return self._settle("done", timeout, 0, error)
 
     def _describe_exception(self, error: BaseException | None) -> str:
         """Return the error text for an exception that the program did not pass itself, or "" if that is turned off."""

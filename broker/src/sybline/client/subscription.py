@@ -96,11 +96,6 @@ class Subscription:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._task: asyncio.Task[None] | None = None
 
-    def share_slots(self, slots: SharedSlots) -> None:
-        """Share a worker's slots with other subscriptions. Call this before `begin`."""
-        self._slots = slots
-        slots.add(self)
-
     def begin(self) -> None:
         """Start the background task that keeps a consume RPC open, unless it was started or the consumer stopped."""
         loop = self._connection.loop()

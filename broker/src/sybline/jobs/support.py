@@ -62,11 +62,6 @@ def job_defaults_arguments(
     return arguments | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
 
 
-def warn_of_missing_history(queue: str) -> None:
-    """Log that the cluster is too old for a job history. Jobs run without it."""
-    log.warning("The queue %s has no job history yet: upgrade all members to 0.9.0, and restart a worker", queue)
-
-
 def explain_missing_defaults(queue: str, vhost: str, error: BaseException, history_ms: int | None = None) -> str:
     """Return the warning of a worker that could not give a queue the job defaults."""
     command = ["sybline", "queues", "update", queue, "--job-defaults"]

@@ -14,7 +14,6 @@ JOB_LIMITS: Final = (
     "max_attempts",
     "consumer_timeout_ms",
 )
-LIMITS_TOO_NEW: Final = "an application's limits need Sybline 0.10.0 or later on all members"
 
 
 def read_job_limits(given: object) -> JobLimits:

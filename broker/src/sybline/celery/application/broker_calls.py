@@ -8,12 +8,12 @@ from typing import Any, Final
 from amqp.exceptions import MessageNacked
 from kombu.exceptions import KombuError, OperationalError
 
-from sybline.celery.links import AmqpLink, BrokerLink, link_of
+from sybline.celery.links import AmqpLink, link_of
 
 _TIMEOUT_S: Final = 10.0  # It is long enough for a leader election. `sybline://` has its own.
 
 
-def call_broker(app: Any, operation: Callable[[BrokerLink, Any], None], like: Any = None) -> None:
+def call_broker(app: Any, operation: Callable[[AmqpLink, Any], None], like: Any = None) -> None:
     """Call `operation` with a link and a kombu connection, or raise one of kombu's errors.
 
     `like` is a connection to use the broker of, in place of the application's.
@@ -33,7 +33,7 @@ def call_broker(app: Any, operation: Callable[[BrokerLink, Any], None], like: An
                     raise OperationalError(repr(error)) from error
 
 
-def _attempt(connection: Any, operation: Callable[[BrokerLink, Any], None]) -> None:
+def _attempt(connection: Any, operation: Callable[[AmqpLink, Any], None]) -> None:
     link = link_of(connection.ensure_connection(max_retries=len(connection.alt), interval_start=0, interval_step=0))
     assert link is not None
     with connection.connection.transport.having_timeout(_TIMEOUT_S) if isinstance(link, AmqpLink) else nullcontext():

@@ -22,6 +22,7 @@ from sybline.celery.application.requests import JobRequest, current_consumer
 from sybline.celery.application.resuming import ResumingConsumer
 from sybline.celery.application.slots import Slots, reduces_prefetch
 from sybline.celery.application.unknown_tasks import UnknownTasks
+from sybline.celery.envelope import unwrap_envelope
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import extend, with_mixin
 from sybline.jobs.endings import Ending
@@ -128,6 +129,7 @@ class JobConsumer(ResumingConsumer):
 
         def handle_as_current(message: Any) -> object:
             current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
+            unwrap_envelope(message)
             return handle(message)
 
         return handle_as_current

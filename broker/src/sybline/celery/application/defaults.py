@@ -100,9 +100,6 @@ def _list_voided_by_queues(app: Any) -> Iterator[str]:
     queues = app.amqp.queues
     if names := [name for name, each in queues.consume_from.items() if each.auto_delete or each.exclusive]:
         yield f"auto-delete and exclusive queues keep no dead letters or revocations ({', '.join(names)})"
-    names = [name for name, each in queues.items() if each.exchange is not None and each.exchange.type == "topic"]
-    if names and app.connection_for_write().transport.driver_name == "sybline":
-        yield f"over sybline://, a retried call can store a task twice behind a topic exchange ({', '.join(names)})"
 
 
 def _list_voided_by_task(task: Any) -> Iterator[str]:

@@ -12,7 +12,6 @@ from celery.backends.base import DisabledBackend
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.expiry import with_expiry
 from sybline.celery.links import link_of
-from sybline.celery.send_hook import unanswered_attempts
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 # The keywords of a call that continues a job. The last counts only if the running task has a successor.
@@ -37,7 +36,6 @@ class OutgoingTask:
     was_unroutable: bool = False
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
-    unanswered: dict[Any, Any] = field(default_factory=dict)  # See `unanswered_attempts`.
     # A weak reference, because a result that is freed late cancels the wait of another one with its id.
     result: Callable[[], Any] | None = None
     send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.
@@ -59,16 +57,14 @@ class OutgoingTask:
                 send()
                 return False
             link.check_broker(producer.channel)
-            self.may_have_copy |= self.state == "unconfirmed" and not self.unanswered
-            self.state, token = "unconfirmed", unanswered_attempts.set(self.unanswered)
+            self.may_have_copy |= self.state == "unconfirmed"
+            self.state = "unconfirmed"
             try:
                 return link.publish(producer.channel, send, needs_route=bool(self.options.get("declare")))
             except connection.channel_errors as error:
                 if not isinstance(error, connection.connection_errors):
                     self.on_rejected()
                 raise
-            finally:
-                unanswered_attempts.reset(token)
 
         self.on_confirmed(is_duplicate=self.with_retries(producer, attempt)())
 

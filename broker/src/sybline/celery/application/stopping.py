@@ -14,7 +14,7 @@ from kombu.common import ignore_errors
 
 from sybline.celery import patches
 from sybline.celery.application.acks import AckQueue, Keepalive
-from sybline.celery.links import BrokerLink
+from sybline.celery.links import AmqpLink
 from sybline.celery.mixins import Extension
 
 _START_WAIT_S: Final = 5.0
@@ -27,7 +27,7 @@ class StoppingConsumer(Extension):
 
     acks: AckQueue
     keepalive: Keepalive
-    link: BrokerLink | None
+    link: AmqpLink | None
     connection_errors: tuple[type[Exception], ...]
     controller: Any
     hub: Any

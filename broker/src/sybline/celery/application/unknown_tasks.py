@@ -11,13 +11,12 @@ from time import monotonic
 from typing import Any, Final, NamedTuple
 
 import amqp
-from kombu import Producer
 from kombu.exceptions import KombuError
 
 from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery.application.broker_calls import call_broker
 from sybline.celery.envelope import ETA_HEADER, MALFORMED
-from sybline.celery.links import AmqpLink, BrokerLink
+from sybline.celery.links import AmqpLink
 from sybline.jobs import unknown_jobs
 from sybline.jobs.endings import Ending
 from sybline.jobs.pacing import CopyPacer
@@ -101,7 +100,7 @@ class UnknownTasks:
                 self._sending = self._unsent.popleft()
             return self._sending
 
-    def _send_copies(self, link: BrokerLink, connection: Any) -> None:
+    def _send_copies(self, link: AmqpLink, connection: Any) -> None:
         channel = connection.channel()  # The application's channel counts its own confirms.
         for _ in range(_COPIES_PER_CALL_MAX):
             if (copy := self._next_copy(_LINGER_S)) is None:
@@ -114,17 +113,14 @@ class UnknownTasks:
             log.warning("%s; the task returns in %d s, for a worker that knows it", copy.error, delay_s)
         channel.close()
 
-    def _publish(self, link: BrokerLink, channel: Any, copy: _Copy, headers: dict[str, Any]) -> None:
+    def _publish(self, link: AmqpLink, channel: Any, copy: _Copy, headers: dict[str, Any]) -> None:
         message = copy.message
         headers[ETA_HEADER] = (self._consumer.app.now() + timedelta(milliseconds=headers[DELAY_HEADER])).isoformat()
         headers.pop("compression", None)  # kombu has decompressed the body.
         options = {name: message.properties[name] for name in _PROPERTIES if name in message.properties}
         options |= {"content_type": message.content_type, "content_encoding": message.content_encoding}
-        if isinstance(link, AmqpLink):
-            content = amqp.Message(message.body, application_headers=headers, **options)
-            channel.basic_publish_confirm(content, "", copy.queue, mandatory=True)
-        else:
-            Producer(channel).publish(message.body, copy.queue, headers=headers, **options)
+        content = amqp.Message(message.body, application_headers=headers, **options)
+        channel.basic_publish_confirm(content, "", copy.queue, mandatory=True)
 
     # --- in the loop ---
     def _hold(self, copy: _Copy) -> None:
