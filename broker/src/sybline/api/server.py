@@ -11,7 +11,6 @@ from sybline.addresses import join_address
 from sybline.api.admin.backups import BACKUPS_SERVICE_NAME, BackupsService
 from sybline.api.admin.service import ADMIN_SERVICE_NAMES, build_admin_services
 from sybline.api.dispatch import Dispatcher
-from sybline.api.engines.grpcio_relayed import FILES_PER_RELAY
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.selection import EngineName, select_engine
 from sybline.api.health import HealthService
@@ -80,13 +79,9 @@ class ApiServer:
         # Storage and peers must keep enough file descriptors.
         files_left = open_files_max() - limits.OWN_OPEN_FILES_MAX - reserved_files
         self._connections_max = min(max_connections, files_left)
-        self.relays_max = files_left // FILES_PER_RELAY
         self.port = port  # The actual port after `start`.
         self._health = HealthService(*_SERVICES)
-        # The relay's OpenSSL would reject some client certificates that grpcio accepts.
-        self.requires_certificate = credentials is not None and credentials.requires_certificate
-        may_relay = max_connections <= self.relays_max and not self.requires_certificate
-        self.engine, self.fallback_reason = select_engine(engine, may_relay=may_relay)
+        self.engine, self.fallback_reason = select_engine(engine)
         self._is_listening = False
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die

@@ -146,7 +146,7 @@ class MemberProcess:
             ]
             await self._api.start()
             undo.pop_all()
-        log_grpc_engine(self._settings, self._api)
+        log_grpc_engine(self._api)
         self._is_started = True
         self._http.rest.requests.open()
         if self._amqp is not None:

@@ -43,13 +43,6 @@ class GrpcCredentials:
             require_client_authentication=self.requires_certificate,
         )
 
-    def for_relay(self) -> "GrpcCredentials":
-        """Return credentials that, like grpcio's own, request no certificate and may have RSA of 1,024 bits."""
-        assert not self.requires_certificate, "the relay would admit clients without a certificate"
-        own = GrpcCredentials(self._current, require_client_certificate=False)
-        own._ciphers += ":@SECLEVEL=1"  # Level 0 would also accept signatures with MD5.
-        return own
-
     def context(self) -> ssl.SSLContext:
         """Return the context for the next connection.
 
