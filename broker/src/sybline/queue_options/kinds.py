@@ -36,10 +36,6 @@ class QueueField(ABC):
     is_fixed: bool = False  # it cannot change after the queue is created
     applies_to_dead_letters: bool = False  # a queue's own dead-letter queue can have it too
 
-    def min_state_version(self, value: Any) -> int:
-        """Return the first state version in which a command may carry this value of the option."""
-        return self.since
-
     @property
     def name_without_unit(self) -> str:
         """The option's name in flags and Kubernetes resources.
@@ -103,9 +99,6 @@ class Number(QueueField):
     zero: str = ""  # what 0 means, if it is special
     is_size: bool = False  # as text, it may have a unit such as GiB
     widened: Widening | None = None
-
-    def min_state_version(self, value: Any) -> int:
-        return self.since if self.widened is None or value in self.widened.earlier else self.widened.since
 
     @property
     def help(self) -> str:

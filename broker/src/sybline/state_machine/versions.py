@@ -6,7 +6,7 @@ announced support. A new command, field or rule is never used before its version
 lists the commands and stored fields of each version, and explains how to add one.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from functools import cache
 from itertools import takewhile
 from typing import ClassVar, Final, NamedTuple
@@ -181,13 +181,6 @@ class Versioned(Struct, frozen=True, forbid_unknown_fields=True):
     since: ClassVar[int] = FIRST  # The state version from which this may be written.
     fields_since: ClassVar[Mapping[str, int]] = {}  # The same for the fields with a default that this class defines.
 
-    def introduced_names(self) -> Iterable[str]:
-        """Return the names and routing keys that this record creates.
-
-        The name `*`, commas and surrounding whitespace require the state version FREE_NAMES.
-        """
-        return ()
-
     def min_version_for_values(self) -> int:
         """Return the minimum state version that supports the values of the fields."""
         return FIRST
@@ -220,11 +213,7 @@ def required_state_version(value: Versioned) -> int:
     """Return the minimum state version that a cluster needs before `value` may be written."""
     used = (since for name, default, since in _later_fields(type(value)) if getattr(value, name) != default)
     maps = (required_state_version(each) for each in structs.astuple(value) if isinstance(each, StoredMap))
-    needed = max(type(value).since, value.min_version_for_values(), *used, *maps)
-    for name in value.introduced_names():
-        if "," in name or name == "*" or name != name.strip():
-            return max(needed, FREE_NAMES)
-    return needed
+    return max(type(value).since, value.min_version_for_values(), *used, *maps)
 
 
 def needs_upgrade(value: Versioned, version: int) -> bool:

@@ -4,8 +4,7 @@ from typing import ClassVar, TypeAlias
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, ClientIdentity, Command, Owner, PasswordHash
-from sybline.state_machine.permissions.actions import ANY
-from sybline.state_machine.versions import FIRST, Stored
+from sybline.state_machine.versions import Stored
 
 
 class BootstrapAdmin(Command, frozen=True, tag=32):
@@ -24,9 +23,6 @@ class CreateUser(Command, frozen=True, tag=33):
     same_as_epoch: int = 0
     since = 1
     fields_since: ClassVar = {"same_as_epoch": 1}
-
-    def min_version_for_values(self) -> int:
-        return versions.IMPORTED_HASHES if self.password.is_imported else FIRST
 
 
 class DeleteUser(Command, frozen=True, tag=34):
@@ -85,9 +81,6 @@ class CreateRole(Command, frozen=True, tag=36):
     since = 1
     fields_since: ClassVar = {"has_patterns": 2, "has_names": 3, "has_mailboxes": versions.MAILBOX_PATTERNS}
 
-    def introduced_names(self) -> tuple[str, ...]:
-        return _resource_names(self.permissions)
-
 
 class ReplaceRole(Command, frozen=True, tag=42):
     """Replace the role of this name (A-6). The fields are those of CreateRole."""
@@ -102,9 +95,6 @@ class ReplaceRole(Command, frozen=True, tag=42):
     since = 2
     fields_since: ClassVar = {"has_names": 3, "expressions": 4, "has_mailboxes": versions.MAILBOX_PATTERNS}
 
-    def introduced_names(self) -> tuple[str, ...]:
-        return _resource_names(self.permissions)
-
 
 class Permission(Stored, frozen=True):
     """A role's allow and deny lists for one action. Actions without a named resource use `*`."""
@@ -112,10 +102,6 @@ class Permission(Stored, frozen=True):
     action: str
     allow: tuple[str, ...]  # "*" matches any entity. From version 2 on, "a*" matches a prefix.
     deny: tuple[str, ...]
-
-
-def _resource_names(permissions: tuple[Permission, ...]) -> tuple[str, ...]:
-    return tuple(entity for each in permissions for entity in (*each.allow, *each.deny) if entity != ANY)
 
 
 class DeleteRole(Command, frozen=True, tag=37):
@@ -199,9 +185,6 @@ class ApplyUser(Command, frozen=True, tag=43):
     has_mailboxes: bool = False  # As in CreateRole.
     since = 3
     fields_since: ClassVar = {"identities": versions.IDENTITY_LOGINS, "has_mailboxes": versions.MAILBOX_PATTERNS}
-
-    def introduced_names(self) -> tuple[str, ...]:
-        return _resource_names(self.permissions)
 
 
 class ReleaseUser(Command, frozen=True, tag=44):

@@ -2,7 +2,7 @@
 
 from typing import ClassVar, TypeAlias
 
-from sybline.conventions.exchange_kinds import FIRST_KINDS, ExchangeKind
+from sybline.conventions.exchange_kinds import ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command
 
@@ -19,21 +19,12 @@ class DeclareExchange(Command, frozen=True, tag=80):
     since = 3
     fields_since: ClassVar = {"alternate": 3, "auto_delete": 3, "is_internal": 3, "declaration": 3}
 
-    def introduced_names(self) -> tuple[str, ...]:
-        return self.name, self.alternate
-
-    def min_version_for_values(self) -> int:
-        return self.since if self.kind in FIRST_KINDS else versions.HEADERS_EXCHANGES
-
 
 class ConfigureExchange(Command, frozen=True, tag=81):
     caller: Caller
     name: str
     alternate: str
     since = 3
-
-    def introduced_names(self) -> tuple[str, ...]:
-        return (self.alternate,)
 
 
 class DeleteExchange(Command, frozen=True, tag=82):
@@ -53,10 +44,6 @@ class AddBinding(Command, frozen=True, tag=83):
     arguments: bytes = b""  # See `binding_arguments.py`.
     since = 3
     fields_since: ClassVar = {"to_exchange": 3, "arguments": 4}
-
-    def introduced_names(self) -> tuple[str, ...]:
-        # Version 3 already allows `*` as a binding key.
-        return () if self.routing_key == "*" else (self.routing_key,)
 
 
 class RemoveBinding(Command, frozen=True, tag=84):

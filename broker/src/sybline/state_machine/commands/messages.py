@@ -7,24 +7,17 @@ from typing import ClassVar, Final, TypeAlias
 from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
-from sybline.state_machine.metadata.occurrences import (
-    read_occurrence,
-)
 from sybline.state_machine.metadata.sizes import has_mixed_sizes
-from sybline.state_machine.metadata.unique_rules import has_own_rule
 from sybline.state_machine.versions import (
     CONSUMER_TIMEOUTS,
     ERROR_TEXTS,
-    FIRST,
     HELD_JOBS,
     JOB_ENDINGS,
     KEYS_FREED_BEFORE_ACKS,
     MOVED_MESSAGES,
     NUMBERED_PUBLISHES,
-    OWN_UNIQUE_RULES,
     RESUMED_CONSUMERS,
     RESUMED_WORKERS,
-    SCHEDULES,
     Stored,
 )
 from sybline.state_machine.vhosts.names import QueueKey
@@ -94,11 +87,6 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
         "delivery_options": 3,
     }
     also_omitted = ("headers", "sizes")
-
-    def min_version_for_values(self) -> int:
-        if any(map(read_occurrence, self.headers.sets)):
-            return SCHEDULES
-        return OWN_UNIQUE_RULES if any(map(has_own_rule, self.headers.sets)) else FIRST
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]

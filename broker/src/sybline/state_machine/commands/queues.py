@@ -2,7 +2,6 @@
 
 from typing import ClassVar, Literal, TypeAlias
 
-from sybline.queue_options import BY_NAME
 from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
 from sybline.state_machine.declared.declared_queue import Declared
@@ -12,7 +11,6 @@ from sybline.state_machine.declared.stored_options import (
     QueueConfig,
     QueueFeatures,
     StoredOptions,
-    min_version_for_options,
 )
 from sybline.state_machine.versions import (
     CHANGED_JOBS,
@@ -49,12 +47,6 @@ class DeclareQueue(Command, frozen=True, tag=16):
             return Declared.of(self.definition)
         config = QueueConfig(self.size, self.retry_limit, self.dead_letter, self.max_bytes)
         return Declared(StoredOptions(config, self.features or DEFAULT_FEATURES), declaration=self.declaration)
-
-    def introduced_names(self) -> tuple[str, ...]:
-        return self.name, self.routing_key
-
-    def min_version_for_values(self) -> int:
-        return min_version_for_options([("max_messages", self.size)])
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -155,9 +147,6 @@ class Bind(Command, frozen=True, tag=20):
     routing_key: str
     since = 1
 
-    def introduced_names(self) -> tuple[str, ...]:
-        return (self.routing_key,)
-
 
 class Unbind(Command, frozen=True, tag=21):
     caller: Caller
@@ -191,11 +180,6 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     definition: QueueDefinition | None = None  # It replaces the queue's. The fields above have its options.
     since = 2
     fields_since: ClassVar = {"features": 3, "expected": 3, "explicit": 5, "definition": 5}
-
-    def min_version_for_values(self) -> int:
-        # Beside a definition, `explicit` is only searched for "paused", so any release accepts it.
-        named = (BY_NAME[name].since for name in self.explicit if self.definition is None)
-        return max((min_version_for_options([("max_messages", self.size)]), *named))
 
 
 OptionChanges: TypeAlias = tuple[tuple[str, bool | int | str], ...]  # By the names in `queue_options`.

@@ -3,8 +3,7 @@
 from typing import ClassVar, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command, Owner
-from sybline.state_machine.declared.policy_keys import KEYS_SINCE, parse_validated_definition
-from sybline.state_machine.versions import FIRST, SHARES, Stored
+from sybline.state_machine.versions import SHARES, Stored
 
 
 class VhostSettings(Stored, frozen=True):
@@ -61,10 +60,6 @@ class PutPolicy(Command, frozen=True, tag=114):
     caller: Caller
     policy: Policy
     since = 4
-
-    def min_version_for_values(self) -> int:
-        keys = parse_validated_definition(self.policy.definition)
-        return max((since for key, since in KEYS_SINCE.items() if key in keys), default=FIRST)
 
 
 class DeletePolicy(Command, frozen=True, tag=115):

@@ -24,7 +24,6 @@ from sybline.state_machine.declared.stored_options import (
     NO_LIMITS,
     Options,
     StoredOptions,
-    min_version_for_options,
 )
 from sybline.state_machine.versions import FLOW_CONTROL, QUEUE_DEFINITIONS, UNIQUE_JOBS, StoredMap
 
@@ -85,9 +84,6 @@ class QueueDefinition(StoredMap, frozen=True, kw_only=True):
         "has_flow_arguments": FLOW_CONTROL,
         "has_later_flow_arguments": UNIQUE_JOBS,
     }
-
-    def min_version_for_values(self) -> int:
-        return min_version_for_options(self.options + self.defaults)
 
     @property
     def decoded_arguments(self) -> dict[str, Any]:

@@ -1,25 +1,20 @@
 """The options of a queue as the state keeps them. `queue_options` has their ranges and descriptions."""
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, ClassVar, Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import structs
 
 from sybline import limits
-from sybline.queue_options import BY_NAME, FEATURE_FIELDS, FLOW_OPTIONS
+from sybline.queue_options import FEATURE_FIELDS, FLOW_OPTIONS
 from sybline.queue_options.rates import Rate
-from sybline.state_machine.versions import DELIVERY_FEATURES, FIRST, Stored, StoredMap
+from sybline.state_machine.versions import DELIVERY_FEATURES, Stored, StoredMap
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
 Options: TypeAlias = Mapping[str, Any]  # By their names in `queue_options`.
 NO_LIMITS: Final[Options] = {"max_messages": limits.QUEUE_NUMBER_MAX, "max_bytes": 0, "max_attempts": 0}
 NO_RETRY_LIMIT: Final = -1
-
-
-def min_version_for_options(options: Iterable[tuple[str, object]]) -> int:
-    """Return the first state version in which a command may carry these options, given by name and value."""
-    return max((BY_NAME[name].min_state_version(value) for name, value in options), default=FIRST)
 
 
 class QueueConfig(Stored, frozen=True):
@@ -68,13 +63,6 @@ class QueueFeatures(StoredMap, frozen=True, kw_only=True):
     job_history_ms: int = 0
     since = DELIVERY_FEATURES
     fields_since: ClassVar = {each.name: each.since for each in FEATURE_FIELDS}
-
-    def introduced_names(self) -> tuple[str, ...]:
-        return self.dead_letter_exchange, self.dead_letter_routing_key
-
-    def min_version_for_values(self) -> int:
-        values = ((each, getattr(self, each.name)) for each in FEATURE_FIELDS)
-        return min_version_for_options((each.name, value) for each, value in values if value != each.default)
 
     @property
     def has_flow_control(self) -> bool:

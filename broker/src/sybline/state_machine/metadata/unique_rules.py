@@ -98,12 +98,6 @@ def check_rule_headers(stored: bytes) -> None:
         check_rule(header_finder(stored))
 
 
-def has_own_rule(stored: bytes) -> bool:
-    """Return whether a header set has a key, and a rule that an earlier release would ignore."""
-    rule = read_unique_rule(stored) if _PREFIX in stored else None
-    return rule is not None and rule != UniqueRule(rule.digest)
-
-
 def parse_rule(find: Callable[[str], object], digest: bytes = b"") -> UniqueRule:
     """Build a rule from the headers that `find` returns. Raise ValueError, which quotes no value, if invalid."""
     until = as_text(find(UNIQUE_UNTIL_HEADER))
