@@ -16,7 +16,7 @@ from pathlib import Path
 
 import sybline
 from sybline.cli.member_client import connected
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.v1 import mq_pb2, queues_pb2
 from tests.bench.calls import RawCalls
 from tests.bench.filling import SUBMIT_BATCH

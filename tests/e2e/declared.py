@@ -5,8 +5,8 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from sybline.client.access import Access, Certificates
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access, Certificates
 from sybline.client.errors import AuthenticationError
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 from sybline_operator.names import Names

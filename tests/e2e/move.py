@@ -22,7 +22,7 @@ from typing import Final
 import sybline
 from charts.generate import VERSION
 from sybline.addresses import format_amqp_url
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from tests.e2e.backup_store import SECRET, BackupStore, backup_store
 from tests.e2e.chosen import use_or_exit
 from tests.e2e.installation import create_namespace, install_operator

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from sybline.client.access import Access
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access
 from sybline.client.errors import BrokerError
 from sybline.v1 import queues_pb2
 from tests.e2e.backup_store import await_backup, host_address, request_backup

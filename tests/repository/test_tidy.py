@@ -188,22 +188,22 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
             f"broker/src/sybline/api/engines/nghttp2/{name}.py"
             for name in ("connection", "requests", "session", "stream")
         ),
-        "broker/src/sybline/client/handlers.py",
-        "broker/src/sybline/client/job_operations.py",  # It notes a place that it may not search, and raises the rest.
+        "broker/src/sybline/client/consuming/handlers.py",
+        "broker/src/sybline/client/job_views/operations.py",  # It notes a denied place, and raises the rest.
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
         "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
         "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.
         "broker/src/sybline/celery/beat/own_tick.py",  # Likewise.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
-        "broker/src/sybline/celery/application/background.py",  # It logs the error of a backend or a hook.
-        "broker/src/sybline/celery/application/batches.py",  # It completes its report, and raises the error again.
-        "broker/src/sybline/celery/application/given_up.py",  # It logs the error of a backend or a callback.
+        "broker/src/sybline/celery/application/workers/background.py",  # It logs the error of a backend or a hook.
+        "broker/src/sybline/celery/application/senders/batches.py",  # It completes its report, and raises again.
+        "broker/src/sybline/celery/application/workers/given_up.py",  # It logs the error of a backend or a callback.
         "broker/src/sybline/celery/beat/bursts.py",  # Each entry then gets its own try.
-        "broker/src/sybline/celery/application/result_guards.py",  # It logs the error of a backend.
-        "broker/src/sybline/celery/application/consuming.py",  # Likewise.
+        "broker/src/sybline/celery/application/workers/result_guards.py",  # It logs the error of a backend.
+        "broker/src/sybline/celery/application/workers/consuming.py",  # Likewise.
         "broker/src/sybline/dramatiq/broker.py",  # It keeps the running job, and raises the error again.
         "broker/src/sybline/dramatiq/orphans.py",  # It logs the error of a backend.
-        "broker/src/sybline/client/job_resuming.py",  # It retries, and then logs the error.
+        "broker/src/sybline/client/amqp_workers/resuming.py",  # It retries, and then logs the error.
         "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/replication/state_check.py",

@@ -10,7 +10,7 @@ from typing import Any
 
 from sybline.cli.main import build_parser
 from sybline.cli.member_client import connected
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.v1 import admin_pb2 as admin
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, SYBLINE
 

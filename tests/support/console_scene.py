@@ -21,8 +21,8 @@ from playwright.async_api import Page, expect
 
 from sybline.api.server import ApiServer
 from sybline.cli.main import build_parser
-from sybline.client.access import Access
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
 from sybline.console.history import EVERY_S
 from sybline.console.serving import serve
 from sybline.membership.configuration import MemberInfo

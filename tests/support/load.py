@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 import grpc
 
-from sybline.client.channels import KEEPALIVE
+from sybline.client.connections.channels import KEEPALIVE
 from sybline.v1 import mq_pb2, mq_pb2_grpc
 from tests.support.channels import Trust, open_channel
 from tests.support.checker import (

@@ -95,7 +95,7 @@ def _sender(kind: str, addresses: list[str], unique: bool, options: dict[str, An
         return
     url = url if kind == "amqp" else f"sybline://{login}@{','.join(addresses)}"
     with (
-        patch("sybline.client.members.random", randrange=lambda _: 0),
+        patch("sybline.client.connections.members.random", randrange=lambda _: 0),
         connected_app(url, backend="cache+memory://", broker_transport_options=options) as app,
     ):
         task = app.task(_job, shared=False, unique=unique)
@@ -126,5 +126,5 @@ async def run_sender(
         if room:
             async with connect(amqp.api) as broker:
                 await broker.create_queue(QUEUE, max_messages=room)
-        with patch.dict("sybline.client.job_failover._left_at_s", clear=True):
+        with patch.dict("sybline.client.amqp_workers.failover._left_at_s", clear=True):
             await asyncio.to_thread(in_thread)

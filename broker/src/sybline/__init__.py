@@ -11,14 +11,16 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from sybline.client.blocking import BlockingBroker as BlockingBroker
     from sybline.client.blocking import BlockingPublisher as BlockingPublisher
-    from sybline.client.blocking_consumer import BlockingConsumer as BlockingConsumer
-    from sybline.client.blocking_consumer import BlockingMessage as BlockingMessage
     from sybline.client.broker import Broker as Broker
     from sybline.client.broker import SendingPublisher as SendingPublisher
     from sybline.client.broker import connect as connect
-    from sybline.client.consumer import Consumer as Consumer
-    from sybline.client.delivery import DeadLetter as DeadLetter
-    from sybline.client.delivery import Death as Death
+    from sybline.client.consuming.blocking_consumer import BlockingConsumer as BlockingConsumer
+    from sybline.client.consuming.blocking_consumer import BlockingMessage as BlockingMessage
+    from sybline.client.consuming.consumer import Consumer as Consumer
+    from sybline.client.consuming.delivery import DeadLetter as DeadLetter
+    from sybline.client.consuming.delivery import Death as Death
+    from sybline.client.consuming.message import Confirmation as Confirmation
+    from sybline.client.consuming.message import Message as Message
     from sybline.client.errors import AccessError as AccessError
     from sybline.client.errors import AckError as AckError
     from sybline.client.errors import AuthenticationError as AuthenticationError
@@ -32,19 +34,17 @@ if TYPE_CHECKING:
     from sybline.client.errors import UnavailableError as UnavailableError
     from sybline.client.exchanges import Binding as Binding
     from sybline.client.exchanges import ExchangeInfo as ExchangeInfo
-    from sybline.client.filters import HistoryFilter as HistoryFilter
-    from sybline.client.filters import JobFilter as JobFilter
-    from sybline.client.frame import Skipped as Skipped
     from sybline.client.headers import Headers as Headers
-    from sybline.client.job_values import JobChange as JobChange
-    from sybline.client.job_values import JobCounts as JobCounts
-    from sybline.client.job_values import JobHistory as JobHistory
-    from sybline.client.job_values import JobInfo as JobInfo
-    from sybline.client.job_values import JobRun as JobRun
-    from sybline.client.job_values import StoredJob as StoredJob
-    from sybline.client.message import Confirmation as Confirmation
-    from sybline.client.message import Message as Message
-    from sybline.client.publish_options import PublishKeywords as PublishKeywords
+    from sybline.client.job_views.filters import HistoryFilter as HistoryFilter
+    from sybline.client.job_views.filters import JobFilter as JobFilter
+    from sybline.client.job_views.values import JobChange as JobChange
+    from sybline.client.job_views.values import JobCounts as JobCounts
+    from sybline.client.job_views.values import JobHistory as JobHistory
+    from sybline.client.job_views.values import JobInfo as JobInfo
+    from sybline.client.job_views.values import JobRun as JobRun
+    from sybline.client.job_views.values import StoredJob as StoredJob
+    from sybline.client.publishing.frame import Skipped as Skipped
+    from sybline.client.publishing.publish_options import PublishKeywords as PublishKeywords
     from sybline.client.queue_info import QueueInfo as QueueInfo
 
     __version__: str
@@ -53,19 +53,19 @@ _MODULES = {
     name: module
     for module, names in {
         "blocking": "BlockingBroker BlockingPublisher",
-        "blocking_consumer": "BlockingConsumer BlockingMessage",
+        "consuming.blocking_consumer": "BlockingConsumer BlockingMessage",
         "broker": "Broker SendingPublisher connect",
-        "consumer": "Consumer",
-        "delivery": "DeadLetter Death",
+        "consuming.consumer": "Consumer",
+        "consuming.delivery": "DeadLetter Death",
         "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
         "PermissionDeniedError PublishError RequestTimeoutError TokenExpiredError UnavailableError",
         "exchanges": "Binding ExchangeInfo",
-        "filters": "HistoryFilter JobFilter",
-        "frame": "Skipped",
+        "job_views.filters": "HistoryFilter JobFilter",
+        "publishing.frame": "Skipped",
         "headers": "Headers",
-        "job_values": "JobChange JobCounts JobHistory JobInfo JobRun StoredJob",
-        "message": "Confirmation Message",
-        "publish_options": "PublishKeywords",
+        "job_views.values": "JobChange JobCounts JobHistory JobInfo JobRun StoredJob",
+        "consuming.message": "Confirmation Message",
+        "publishing.publish_options": "PublishKeywords",
         "queue_info": "QueueInfo",
     }.items()
     for name in names.split()

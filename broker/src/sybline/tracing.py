@@ -12,16 +12,17 @@ from typing import Any, Final, TypeAlias
 
 from sybline import limits
 from sybline.addresses import host_and_port
-from sybline.client import base_broker, handlers
+from sybline.client import base_broker
 from sybline.client.blocking import BlockingPublisher
-from sybline.client.blocking_consumer import BlockingMessage
-from sybline.client.connection import Connection
+from sybline.client.connections.connection import Connection
+from sybline.client.consuming import handlers
+from sybline.client.consuming.blocking_consumer import BlockingMessage
+from sybline.client.consuming.message import Message
 from sybline.client.errors import BrokerError
 from sybline.client.headers import NO_HEADERS, Headers
-from sybline.client.message import Message
-from sybline.client.payload import Body, to_batch
-from sybline.client.publish_options import PublishOptions
-from sybline.client.publisher import Publisher
+from sybline.client.publishing.payload import Body, to_batch
+from sybline.client.publishing.publish_options import PublishOptions
+from sybline.client.publishing.publisher import Publisher
 
 try:
     from opentelemetry import propagate, trace

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from sybline.client import slots as client_slots
+from sybline.client.consuming import slots as client_slots
+from sybline.client.consuming.slots import SharedSlots
 from sybline.client.errors import BrokerError
-from sybline.client.slots import SharedSlots
 from tests.support.python_client import connect, renew
 from tests.support.tenants import confirming, publish, put_policy
 

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 import grpc
 import pytest
 from kombu import Producer, Queue
+from sybline.celery.transport import countdowns
 
 from sybline import BrokerError
-from sybline.celery.transport import countdowns
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.jobs import unknown_jobs
 from sybline.queue_options import FIELDS

@@ -11,8 +11,8 @@ import pika
 import yaml
 
 from sybline.addresses import host_and_port
-from sybline.client.access import Access, Certificates
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access, Certificates
 from tests.e2e.declared import Team
 from tests.e2e.images import ROOT
 from tests.e2e.kind import NODE_PORTS

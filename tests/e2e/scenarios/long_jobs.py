@@ -4,7 +4,7 @@ import time
 from typing import Final
 
 import sybline
-from sybline.client.access import Access, Certificates
+from sybline.client.connections.access import Access, Certificates
 from tests.e2e.kube import wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario
 from tests.e2e.scenarios.core import roll

@@ -6,8 +6,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from sybline.client.access import Access
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access
 from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 from tests.e2e.declared import Team, administrator, can_log_in
 from tests.e2e.images import ROOT

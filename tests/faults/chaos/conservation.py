@@ -15,7 +15,7 @@ from pathlib import Path
 
 import sybline
 from sybline import limits
-from sybline.client.status import log as client_log
+from sybline.client.connections.status import log as client_log
 from sybline.replication.calls.codec import decode_command, decode_header
 from sybline.replication.recovery.inspection import DataDirectory, verify_contents
 from sybline.state_machine.batches import entry_as_single_publish

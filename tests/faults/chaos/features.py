@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import sybline
-from sybline.client.status import log as client_log
+from sybline.client.connections.status import log as client_log
 from sybline.v1.exchanges_pb2 import CreateExchangeRequest, GetExchangeRequest
 from tests.faults.chaos import feature_topology as topology
 from tests.faults.chaos.feature_checker import Finding, check, summarise

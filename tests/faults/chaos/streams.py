@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from unittest import mock
 
 import sybline
-from sybline.client import publisher as publisher_module
-from sybline.client.consumer import Consumer, Message
+from sybline.client.consuming.consumer import Consumer, Message
+from sybline.client.publishing import publisher as publisher_module
 from sybline.delivery.consumer import LEASE_MS
 from tests.support.checker import (
     FAILED,

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from sybline.client.publisher import Publisher
+from sybline.client.publishing.publisher import Publisher
 from sybline.errors import OutcomeUnknown
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply

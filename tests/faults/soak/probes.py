@@ -14,9 +14,9 @@ import grpc
 import kombu
 import pika
 import pytest
+from sybline.celery.transport.declarations import TEMPORARY
 
 import sybline
-from sybline.celery.transport.declarations import TEMPORARY
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, streams_pb2
 from tests.faults.soak import programs, timers
 from tests.support.client import Client

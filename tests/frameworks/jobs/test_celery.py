@@ -14,9 +14,9 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
+from sybline.celery.transport.results import is_result_queue
 
 import sybline
-from sybline.celery.transport.results import is_result_queue
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.filter_model import call_as

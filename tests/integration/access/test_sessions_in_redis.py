@@ -7,7 +7,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.console.gateway import Gateway
 from sybline.v1 import admin_pb2 as admin
 from tests.support.admin_cli import ask

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.client.access import Certificates
+from sybline.client.connections.access import Certificates
 from sybline.v1.admin_pb2 import MemberStatusRequest
 from sybline.v1.admin_pb2_grpc import AdminStub
 from sybline_operator.cluster.broker_admin import GrpcAdmin

@@ -18,7 +18,7 @@ import uvloop
 
 from sybline import limits
 from sybline.app import MemberProcess
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.config import load_settings
 from sybline.console.serving import serve
 from sybline.replication.peers import transport

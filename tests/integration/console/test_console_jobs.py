@@ -5,7 +5,7 @@ import re
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from sybline.client import job_queues
+from sybline.client.job_views import queues as job_queues
 from tests.integration.console.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
 from tests.support.amqp import Amqp
 from tests.support.api_server import Api

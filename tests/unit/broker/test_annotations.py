@@ -15,8 +15,8 @@ import pytest
 from celery import Task
 from dramatiq.brokers.stub import StubBroker
 
-from sybline.celery.application.task_options import options_of
-from sybline.client.handlers import check_handlers
+from sybline.celery.application.senders.task_options import options_of
+from sybline.client.consuming.handlers import check_handlers
 from sybline.dramatiq import JobMiddleware, SyblineBroker
 from sybline.jobs.options import JobOptions
 from sybline.util.decorators import may_shift_arguments

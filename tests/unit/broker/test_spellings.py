@@ -10,8 +10,8 @@ from structlog.testing import capture_logs
 import sybline
 from sybline.cli.arguments import seconds
 from sybline.cli.main import build_parser
-from sybline.client.message import read_delay_ms
-from sybline.client.publish_options import read_options
+from sybline.client.consuming.message import read_delay_ms
+from sybline.client.publishing.publish_options import read_options
 from sybline.config.common import check_value
 from sybline.definitions.changes import diff_definitions
 from sybline.definitions.file import parse_text

@@ -10,9 +10,9 @@ import grpc
 
 from sybline import limits
 from sybline.backup.store import BackupError
-from sybline.client.access import Access
-from sybline.client.channels import open_channel
-from sybline.client.connection import Metadata
+from sybline.client.connections.access import Access
+from sybline.client.connections.channels import open_channel
+from sybline.client.connections.connection import Metadata
 from sybline.client.errors import read_reason
 from sybline.v1 import admin_pb2, admin_pb2_grpc, backups_pb2_grpc
 from sybline.v1 import backups_pb2 as pb

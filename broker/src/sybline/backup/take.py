@@ -22,8 +22,8 @@ from sybline.backup.retention import Pruning
 from sybline.backup.source import Candidate, SnapshotReader, SourceLost, find_candidates, open_snapshot
 from sybline.backup.store import BackupError, WriteFailed
 from sybline.backup.verify import describe_damage
-from sybline.client.access import Access
-from sybline.client.connection import Connection, Metadata
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection, Metadata
 from sybline.client.errors import BrokerError
 from sybline.clock import SystemClock
 from sybline.storage.errors import CorruptData

@@ -66,7 +66,7 @@ def setup(
     """
     from sybline.celery.application.installation import set_up
     from sybline.celery.revocations.records import read_reach_s
-    from sybline.client.job_resuming import read_resume_options
+    from sybline.client.amqp_workers.resuming import read_resume_options
     from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
     from sybline.jobs.support import read_history_ms
 
@@ -101,8 +101,8 @@ def batch(app: Any, *, timeout: float = 60.0) -> Iterator["BatchReport"]:
         TypeError: `app` is not an application with `setup`.
         ValueError: `timeout` is not a positive number.
     """
-    from sybline.celery.application.batches import open_batch
-    from sybline.celery.application.sending import has_setup
+    from sybline.celery.application.senders.batches import open_batch
+    from sybline.celery.application.senders.sending import has_setup
 
     if not has_setup(app):
         raise TypeError(f"batch() takes a Celery application for which setup() has been called, not {app!r}")

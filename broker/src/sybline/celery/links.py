@@ -8,7 +8,7 @@ from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
-from sybline.client.job_leases import Lease
+from sybline.client.amqp_workers.leases import Lease
 from sybline.jobs.endings import Ending, flags_of, with_ending
 from sybline.jobs.queue_limits import LimitsRequest
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server, job_defaults_arguments

@@ -22,10 +22,10 @@ from sybline.cli.connection_flags import DEFAULT_SERVER, DEFAULT_USER
 from sybline.cli.credentials import TOKEN_VARIABLE, load_token, read_secret
 from sybline.cli.profiles import DEFAULT_PROFILE, PROFILE_VARIABLE, Profile, read_profile
 from sybline.cli.prompts import ask_password
-from sybline.client import environment as variables
-from sybline.client.access import CONNECT_S, Access, Certificates, load_certificates
-from sybline.client.environment import PASSWORD_VARIABLE
-from sybline.client.url import Url
+from sybline.client.connections import environment as variables
+from sybline.client.connections.access import CONNECT_S, Access, Certificates, load_certificates
+from sybline.client.connections.environment import PASSWORD_VARIABLE
+from sybline.client.connections.url import Url
 from sybline.conventions.identities import is_jwt
 from sybline.util.text import trim
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 from sybline.addresses import CLIENT_PORT, parse_member_address
 from sybline.cli.credentials import TOKEN_VARIABLE
 from sybline.cli.profiles import DEFAULT_PROFILE, PROFILE_VARIABLE, parse_profile_name
-from sybline.client import environment as variables
-from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
+from sybline.client.connections import environment as variables
+from sybline.client.connections.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.util.text import trim_path
 
 DEFAULT_SERVER: Final = f"localhost:{CLIENT_PORT}"

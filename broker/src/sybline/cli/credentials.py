@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from sybline.cli.arguments import UsageError, require_utf8
-from sybline.client import environment as variables
-from sybline.client.access import check_token_path, reject_bearer_prefix
+from sybline.client.connections import environment as variables
+from sybline.client.connections.access import check_token_path, reject_bearer_prefix
 from sybline.util.text import trim
 
 TOKEN_VARIABLE: Final = "SYB_TOKEN"  # noqa: S105 - a name, not a secret

@@ -12,8 +12,8 @@ import grpc
 from sybline import limits
 from sybline.cli.arguments import print_diagnostics
 from sybline.cli.signals import run_shielded
-from sybline.client.access import Access
-from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, classify, read_reason
 from sybline.client.retries import retry_while
 from sybline.console.managed import ManagedObjects

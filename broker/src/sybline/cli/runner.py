@@ -16,7 +16,7 @@ from sybline.cli.connection_flags import add_connection_arguments
 from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_interruption, show_result
 from sybline.cli.profiles import ProfileError
 from sybline.cli.prompts import is_confirmed
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.util.text import escape_controls
 
 if TYPE_CHECKING:

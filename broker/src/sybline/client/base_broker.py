@@ -9,31 +9,31 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, Self, Unpack
 from weakref import finalize
 
-from sybline.client.access import Access
-from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection
-from sybline.client.consumer import Consumer, check_prefetch, check_priority, read_consumer_timeout_ms
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import DEFAULT_TIMEOUT_S, Connection
+from sybline.client.connections.members import OpenChannel
+from sybline.client.connections.status import log
+from sybline.client.connections.timeouts import check_timeout, effective_timeout_s
+from sybline.client.connections.url import format_path
+from sybline.client.consuming.consumer import Consumer, check_prefetch, check_priority, read_consumer_timeout_ms
+from sybline.client.consuming.message import Message
+from sybline.client.consuming.stream_cursor import StreamCursor, StreamStart
+from sybline.client.consuming.subscription import ConsumerOptions, Subscription
 from sybline.client.declarations import OPTION_METHODS, build_definition, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, as_members_too_old_error
 from sybline.client.exchanges import ExchangeMethods
-from sybline.client.filters import build_run_now_filter
-from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
-from sybline.client.idempotent_publish import publish_idempotently
-from sybline.client.jobs import JobMethods
+from sybline.client.job_views.filters import build_run_now_filter
+from sybline.client.job_views.methods import JobMethods
+from sybline.client.job_views.scans import Scan
 from sybline.client.listing import list_all
-from sybline.client.members import OpenChannel
-from sybline.client.message import Message
-from sybline.client.payload import Body
-from sybline.client.publish_options import DEFAULT_OPTIONS, Duration, PublishKeywords, read_options
-from sybline.client.publisher import Publisher
+from sybline.client.publishing.frame import Skipped
+from sybline.client.publishing.idempotent_publish import publish_idempotently
+from sybline.client.publishing.payload import Body
+from sybline.client.publishing.publish_options import DEFAULT_OPTIONS, Duration, PublishKeywords, read_options
+from sybline.client.publishing.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
-from sybline.client.scans import Scan
-from sybline.client.status import log
-from sybline.client.stream_cursor import StreamCursor, StreamStart
-from sybline.client.subscription import ConsumerOptions, Subscription
-from sybline.client.timeouts import check_timeout, effective_timeout_s
-from sybline.client.url import format_path
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 

@@ -16,18 +16,18 @@ from weakref import finalize
 
 from sybline.client import forks
 from sybline.client.base_broker import BaseBroker
-from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
+from sybline.client.consuming.blocking_consumer import BlockingConsumer, BlockingMessage
+from sybline.client.consuming.stream_cursor import StreamStart
 from sybline.client.errors import BrokerError, ClosedError
-from sybline.client.filters import JobFilter
-from sybline.client.frame import MESSAGE_COST, Skipped
 from sybline.client.headers import NO_HEADERS, Headers
-from sybline.client.job_values import StoredJob
-from sybline.client.jobs import begin_listing
+from sybline.client.job_views.filters import JobFilter
+from sybline.client.job_views.methods import begin_listing
+from sybline.client.job_views.values import StoredJob
 from sybline.client.loop_thread import LoopThread
-from sybline.client.payload import Body, to_batch, to_bytes
-from sybline.client.publish_options import Duration, PublishKeywords, PublishOptions, read_options
-from sybline.client.publisher import BUFFERED_BYTES_MAX, Publisher
-from sybline.client.stream_cursor import StreamStart
+from sybline.client.publishing.frame import MESSAGE_COST, Skipped
+from sybline.client.publishing.payload import Body, to_batch, to_bytes
+from sybline.client.publishing.publish_options import Duration, PublishKeywords, PublishOptions, read_options
+from sybline.client.publishing.publisher import BUFFERED_BYTES_MAX, Publisher
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 

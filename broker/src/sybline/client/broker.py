@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import Final
 
 from sybline.addresses import parse_member_address
-from sybline.client import environment, url
-from sybline.client.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
-from sybline.client.connection import DEFAULT_TIMEOUT_S
-from sybline.client.environment import PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE
+from sybline.client.connections import environment, url
+from sybline.client.connections.access import Access, Certificates, choose_login_method, load_certificates
+from sybline.client.connections.connection import DEFAULT_TIMEOUT_S
+from sybline.client.connections.environment import PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE
 from sybline.client.queue_info import QueueInfo as QueueInfo  # for its old name
 from sybline.util.text import trim
 

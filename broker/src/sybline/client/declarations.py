@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
+from sybline.client.connections.status import log
 from sybline.client.errors import BrokerError
-from sybline.client.status import log
 from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, queues_pb2
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
-from sybline.client.connection import Connection
+from sybline.client.connections.connection import Connection
 from sybline.client.errors import as_members_too_old_error
 from sybline.client.listing import list_all
 from sybline.conventions.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto

@@ -19,7 +19,7 @@ from importlib import import_module
 from queue import Empty
 from typing import Any, Final
 
-from sybline.client.status import log
+from sybline.client.connections.status import log
 
 _POLL_S: Final = (0.000_2, 0.02)  # under eventlet: the first pause of a wait, and the longest
 _RECORDS_MAX: Final = 1_000

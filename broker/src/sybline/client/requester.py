@@ -7,17 +7,17 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.client.connection import Connection
-from sybline.client.consumer import Consumer
+from sybline.client.connections.connection import Connection
+from sybline.client.consuming.consumer import Consumer
+from sybline.client.consuming.message import Message
+from sybline.client.consuming.subscription import Subscription
 from sybline.client.declarations import declare_queue
 from sybline.client.errors import BrokerError, ClosedError, RequestTimeoutError, as_members_too_old_error
 from sybline.client.headers import Headers
-from sybline.client.message import Message
-from sybline.client.payload import Body
-from sybline.client.publish_options import PublishOptions
-from sybline.client.publisher import Publisher
-from sybline.client.replies import CORRELATION_ID, REPLY_TO, REPLY_TTL_MS, add_headers
-from sybline.client.subscription import Subscription
+from sybline.client.publishing.payload import Body
+from sybline.client.publishing.publish_options import PublishOptions
+from sybline.client.publishing.publisher import Publisher
+from sybline.client.publishing.replies import CORRELATION_ID, REPLY_TO, REPLY_TTL_MS, add_headers
 from sybline.queue_options import QueueOptions
 
 _PREFETCH: Final = 1_000

@@ -4,12 +4,12 @@ import asyncio
 from contextlib import suppress
 from weakref import WeakSet
 
-from sybline.client.connection import Connection
+from sybline.client.connections.connection import Connection
+from sybline.client.connections.timeouts import effective_timeout_s
+from sybline.client.consuming.subscription import Subscription
 from sybline.client.errors import BrokerError
-from sybline.client.publisher import Publisher
+from sybline.client.publishing.publisher import Publisher
 from sybline.client.requester import Requester
-from sybline.client.subscription import Subscription
-from sybline.client.timeouts import effective_timeout_s
 
 
 class Resources:

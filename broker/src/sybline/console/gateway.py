@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import grpc
 
-from sybline.client.access import Access
-from sybline.client.connection import IDEMPOTENCY_KEY, Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import IDEMPOTENCY_KEY, Connection
 from sybline.client.errors import classify
 from sybline.v1 import mq_pb2
 

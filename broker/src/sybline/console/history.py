@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
 
-from sybline.client.job_queues import effective_options
+from sybline.client.job_views.queues import effective_options
 from sybline.console.troubles import (
     REJECTED_WITHIN_S,
     QueueProblem,

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import grpc
 
-from sybline.client import job_queues
+from sybline.client.job_views import queues as job_queues
 from sybline.console.gateway import CALL_S, UserSession
 from sybline.console.history import ShownQueue
 from sybline.v1 import queues_pb2 as pb

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from sybline import limits
 from sybline.addresses import host_and_port
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.clock import Clock, SystemClock
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway

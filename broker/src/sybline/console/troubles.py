@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.client.job_queues import effective_options, name_groups
+from sybline.client.job_views.queues import effective_options, name_groups
 from sybline.queue_options import count_messages, fill_ratios
 from sybline.queue_options.advice import is_near_timeout
 from sybline.queue_options.rates import Rate

@@ -6,8 +6,8 @@ from typing import Any
 
 from sybline import limits
 from sybline.auth.tokens import new_token
+from sybline.client.connections.vhosts import vhost_metadata
 from sybline.client.retries import Failure
-from sybline.client.vhosts import vhost_metadata
 from sybline.errors import SyblineError
 from sybline.rest.calls import Dispatch, find_method
 from sybline.service.errors import CallError

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.client.vhosts import VHOST_KEY, vhost_metadata
+from sybline.client.connections.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.execution import make_change
 from sybline.definitions.file import FILE_VALUES_MAX, read_document

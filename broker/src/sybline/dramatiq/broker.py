@@ -36,9 +36,9 @@ from sybline.amqp_codec.properties import (
     UNIQUE_UNTIL_HEADER,
 )
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
-from sybline.client.job_failover import Send, SendTimeoutError, read_send_timeout
-from sybline.client.job_producers import Producer, ProducerPool
-from sybline.client.job_resuming import Resumer, read_resume_options
+from sybline.client.amqp_workers.failover import Send, SendTimeoutError, read_send_timeout
+from sybline.client.amqp_workers.producers import Producer, ProducerPool
+from sybline.client.amqp_workers.resuming import Resumer, read_resume_options
 from sybline.dramatiq.connections import connect, replace_default_tls, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import (

@@ -15,10 +15,10 @@ from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
 
 from sybline.amqp_codec.extensions import PING_CAPABILITY
-from sybline.client import job_failover
+from sybline.client.amqp_workers import failover as job_failover
+from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send
+from sybline.client.amqp_workers.resuming import new_client_properties
 from sybline.client.forks import release_descriptor
-from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send
-from sybline.client.job_resuming import new_client_properties
 from sybline.tls.outgoing import outgoing_context
 
 CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.

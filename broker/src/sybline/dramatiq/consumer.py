@@ -13,7 +13,7 @@ from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
-from sybline.client.job_leases import Verdict
+from sybline.client.amqp_workers.leases import Verdict
 from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
 from sybline.jobs import unknown_jobs
 from sybline.jobs.endings import Ending, flags_of, with_ending

@@ -7,7 +7,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.errors import ConnectionClosed
 from dramatiq.middleware import MiddlewareError
 
-from sybline.client.job_failover import raise_if_stopping
+from sybline.client.amqp_workers.failover import raise_if_stopping
 from sybline.dramatiq.headers import build_headers, is_worker_consumer, running_message
 from sybline.jobs.options import OPTION_NAMES, JobOptions
 

@@ -8,7 +8,7 @@ from dramatiq import Message, MessageProxy
 from dramatiq.results import ResultFailure, ResultMissing, Results
 
 from sybline.amqp_codec.extensions import ORPHANS_CAPABILITY, ORPHANS_QUEUE, orphan_arguments
-from sybline.client.job_leases import WorkerLeases
+from sybline.client.amqp_workers.leases import WorkerLeases
 from sybline.dramatiq.headers import is_worker_consumer
 from sybline.jobs import orphans
 

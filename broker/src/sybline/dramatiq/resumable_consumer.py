@@ -12,9 +12,9 @@ from dramatiq.worker import ConsumerThread
 from pika.exceptions import AMQPError, ChannelClosedByBroker
 
 from sybline.amqp_codec import extensions
-from sybline.client.job_failover import Send
-from sybline.client.job_leases import Lease, LeaseChannel, Verdict
-from sybline.client.job_resuming import Resumer
+from sybline.client.amqp_workers.failover import Send
+from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict
+from sybline.client.amqp_workers.resuming import Resumer
 from sybline.dramatiq.connections import abandon, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.jobs.frameworks import DRAMATIQ, field_of

@@ -9,9 +9,9 @@ from pika import BlockingConnection, exceptions
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 from sybline.amqp_codec import extensions
-from sybline.client.job_failover import avoid
-from sybline.client.job_leases import LeaseChannel, Verdict
-from sybline.client.job_resuming import RefusedError
+from sybline.client.amqp_workers.failover import avoid
+from sybline.client.amqp_workers.leases import LeaseChannel, Verdict
+from sybline.client.amqp_workers.resuming import RefusedError
 from sybline.dramatiq.connections import abandon, connect, watch_of
 
 _FORCED: Final = "(320)"  # In the text of a failed login, where pika reports no code.

@@ -122,7 +122,7 @@ class StreamOperations:
             command = self._build_reconnect_command(command, stream, resumption)
         try:
             start = await self._claim_reader_name(command, options)
-        except (SyblineError, asyncio.CancelledError):
+        except SyblineError, asyncio.CancelledError:
             release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
             release_reader_name(self._multiplexer, release)
             raise

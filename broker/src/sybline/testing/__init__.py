@@ -8,8 +8,8 @@ It needs no port, disk or other process. It behaves like a cluster, because it r
 
 from typing import Final
 
-from sybline.client.access import Access
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access
 
 __all__ = ["broker"]
 

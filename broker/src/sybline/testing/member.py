@@ -14,7 +14,7 @@ from sybline.api.messaging.service import StreamsService
 from sybline.api.messaging.unary import build_messaging_service
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer_id
-from sybline.client.calls import Call, Channel
+from sybline.client.connections.calls import Call, Channel
 from sybline.clock import SystemClock
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.replication.lone_log import InMemoryLog

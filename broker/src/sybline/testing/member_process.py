@@ -18,8 +18,8 @@ from typing import Final
 
 from sybline.addresses import default_amqp_port
 from sybline.cli.dev.processes import OWN_PROGRAM, MemberExited, MemberPlan, MemberSupervisor
+from sybline.client.connections.url import parse_url
 from sybline.client.loop_thread import LoopThread
-from sybline.client.url import parse_url
 from sybline.testing.real_time import RealTimeLoop
 
 _URL: Final = "SYBLINE_TEST_URL"

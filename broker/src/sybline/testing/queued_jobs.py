@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from sybline.client.headers import Headers
-from sybline.client.job_values import StoredJob
+from sybline.client.job_views.values import StoredJob
 from sybline.jobs.frameworks import CELERY, DRAMATIQ, field_of
 
 STATES: Final = ("waiting", "scheduled", "running", "retrying", "failed")

@@ -7,10 +7,10 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, Final
 
 from sybline.addresses import format_amqp_url
-from sybline.client.access import Access
 from sybline.client.broker import Broker
-from sybline.client.connection import Connection
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
+from sybline.client.connections.http2 import Http2Channel
 from sybline.client.listing import list_all
 from sybline.client.loop_thread import LoopThread
 from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at

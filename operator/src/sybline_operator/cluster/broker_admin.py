@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from sybline.client.access import Certificates
+from sybline.client.connections.access import Certificates
 from sybline.client.errors import BrokerError, PermissionDeniedError
 from sybline.v1 import admin_pb2
 from sybline_operator import limits

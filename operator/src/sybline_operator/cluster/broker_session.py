@@ -10,9 +10,9 @@ from typing import Any, Final
 import grpc
 from google.protobuf.message import Message
 
-from sybline.client.access import Access, Certificates
 from sybline.client.blocking import LoopThread
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access, Certificates
+from sybline.client.connections.connection import Connection
 from sybline.client.errors import AuthenticationError, BrokerError, from_rpc, read_reason
 from sybline.client.listing import list_all
 from sybline_operator import limits

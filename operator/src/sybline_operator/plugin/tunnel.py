@@ -10,7 +10,7 @@ from socketserver import ThreadingTCPServer
 from typing import Final
 
 from sybline.cli.connection import LocalMember, parse_server_name
-from sybline.client.access import Certificates
+from sybline.client.connections.access import Certificates
 from sybline.tls.files import TlsFileError
 from sybline.util.text import trim
 from sybline_operator.names import CLIENT_PORT

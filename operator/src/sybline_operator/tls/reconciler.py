@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Final
 
-from sybline.client.access import Certificates
+from sybline.client.connections.access import Certificates
 from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import GrpcAdmin

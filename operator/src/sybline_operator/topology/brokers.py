@@ -9,7 +9,7 @@ import structlog
 from google.protobuf.message import Message
 
 from sybline.addresses import join_address
-from sybline.client.access import Access, Certificates
+from sybline.client.connections.access import Access, Certificates
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, BrokerError, ClosedError, UnavailableError
 from sybline.tls.files import TlsFileError
 from sybline_operator import limits

@@ -8,8 +8,8 @@ from typing import Final
 from urllib.parse import quote
 
 from sybline.addresses import default_amqp_port, format_amqp_url, join_address
-from sybline.client import environment
-from sybline.client.url import format_path
+from sybline.client.connections import environment
+from sybline.client.connections.url import format_path
 from sybline.limits import PASSWORD_BYTES_MAX
 from sybline.util.text import trim
 from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_rejection_or_webhook_failure

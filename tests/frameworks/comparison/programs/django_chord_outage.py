@@ -18,8 +18,9 @@ from django.core.management import call_command
 from refusing_database import NAME, PORT, Outage
 
 import sybline.celery
-from sybline.celery.application import chords, given_up
-from sybline.celery.application.result_guards import renew_django_connections
+from sybline.celery.application import chords
+from sybline.celery.application.workers import given_up
+from sybline.celery.application.workers.result_guards import renew_django_connections
 from sybline.jobs.orphans import CAUSE_HEADER
 
 database = {"HOST": "127.0.0.1", "PORT": PORT, "NAME": NAME, "USER": "postgres"}

@@ -6,7 +6,7 @@ from celery import Celery, signals
 from job_notes import note, wait_for_file
 
 import sybline.celery
-from sybline.celery.application import locks
+from sybline.celery.application.workers import locks
 from sybline.jobs import orphans
 
 orphans.POLL_S = locks._RETRY_S = 0.2

@@ -12,7 +12,7 @@ from kombu import Queue
 from kombu.common import Broadcast
 
 import sybline.celery
-from sybline.celery.application import unknown_tasks
+from sybline.celery.application.workers import unknown_tasks
 from sybline.jobs import unknown_jobs
 
 app = Celery("shop", broker=os.environ["BROKER_URL"], backend=f"file://{Path.cwd()}/results")

@@ -10,8 +10,8 @@ from celery.exceptions import TimeLimitExceeded
 from job_notes import note
 
 import sybline.celery
-from sybline.celery.application import result_keys
-from sybline.celery.application.broker_calls import call_broker
+from sybline.celery.application.workers import result_keys
+from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.revocations import sending
 
 plain = Celery(broker=os.environ["BROKER_URL"], set_as_current=False)

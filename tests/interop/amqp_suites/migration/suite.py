@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 from pika.exceptions import AMQPError
 
 from sybline.cli.member_client import connected
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.v1.queues_pb2 import GetQueueRequest
 from tests.interop.amqp_suites.brokers import ERLANG_FLAGS, GUEST, Broker, Sybline
 from tests.interop.amqp_suites.migration.applications import APPLICATIONS, PASSWORD, PAUSE_S, Load

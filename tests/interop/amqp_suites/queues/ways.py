@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 
 import sybline
 from sybline.cli.main import main
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline_operator.topology.brokers import Brokers
 from tests.interop.amqp_suites.brokers import GUEST
 from tests.interop.amqp_suites.queues.probing import http

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from sybline.client.access import Access
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
 from sybline.client.errors import BrokerError
 from sybline.delivery import activity_reports
 from sybline.delivery.activity_reports import (

@@ -11,8 +11,8 @@ from redis.asyncio import Redis
 
 from sybline import limits
 from sybline.auth.session_store import StoreOptions
-from sybline.client.access import Access
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
 from sybline.client.errors import Unavailable
 from sybline.service.stored_sessions import REVALIDATE_S
 from sybline.state_machine.accounts.outside import is_external

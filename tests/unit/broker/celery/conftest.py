@@ -1,7 +1,6 @@
 """Lets each test see the warnings that a process logs only once."""
 
 import pytest
-
 from sybline.celery.transport import notices
 
 

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 from kombu.asynchronous import Hub
 
-from sybline.celery.application.acks import AckQueue
+from sybline.celery.application.workers.acks import AckQueue
 
 
 @pytest.mark.parametrize("origin", ["callback", "timer"])

@@ -21,8 +21,8 @@ from kombu.exceptions import InconsistencyError, OperationalError
 
 from sybline import PublishError
 from sybline.celery import batch
-from sybline.celery.application import pipeline
-from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.senders import pipeline
+from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, url_of

@@ -10,7 +10,7 @@ from celery import Task, beat, signals
 from celery.schedules import crontab, schedule
 from kombu import pools
 
-from sybline.celery.application.pipeline import Pipeline
+from sybline.celery.application.senders.pipeline import Pipeline
 from sybline.celery.beat import scheduler as scheduler_module
 from sybline.jobs import schedule_headers
 from sybline.state_machine import versions

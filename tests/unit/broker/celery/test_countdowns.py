@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
-
 from sybline.celery.transport import countdowns
+
 from tests.support.api_server import Api
 from tests.support.waiting import HANG_S
 from tests.unit.broker.celery.kombu_programs import DAY_S, advance, info, receive, until, use

@@ -6,7 +6,7 @@ from unittest.mock import patch
 from celery import Celery, uuid
 from kombu import Message
 
-from sybline.celery.application.given_up import end_orphan
+from sybline.celery.application.workers.given_up import end_orphan
 
 
 def test_orphan_is_tried_again_after_a_failed_write() -> None:

@@ -4,7 +4,6 @@ import socket
 from unittest.mock import Mock
 
 import pytest
-
 from sybline.celery.transport.inbox import Inbox
 from sybline.celery.transport.leases import Lease, Subscription
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from celery import Celery, uuid
 
-from sybline.celery.application.settings import read_setting
+from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.revocations.sending import date_task
 from tests.support.celery_apps import new_app, take_all
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue, binding
 from kombu.exceptions import ChannelError, InconsistencyError
-
 from sybline.celery.transport import countdowns
+
 from sybline.errors import MembersTooOld
 from sybline.state_machine import versions
 from tests.support.api_server import Api, serving_api

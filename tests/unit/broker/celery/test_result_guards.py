@@ -7,9 +7,9 @@ from unittest.mock import Mock
 from celery import Celery, uuid
 from celery.app.trace import build_tracer
 
-from sybline.celery.application import result_guards
 from sybline.celery.application.backends import JobBackend
-from sybline.celery.application.consuming import JobConsumer
+from sybline.celery.application.workers import result_guards
+from sybline.celery.application.workers.consuming import JobConsumer
 from sybline.celery.mixins import extend
 from tests.support.celery_apps import new_app
 

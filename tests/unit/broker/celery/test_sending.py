@@ -14,8 +14,8 @@ from celery.app.amqp import AMQP
 from celery.app.trace import build_tracer
 from kombu import Exchange, Queue
 
-from sybline.celery.application.eta_events import report_etas
-from sybline.celery.application.outgoing import OutgoingTask
+from sybline.celery.application.senders.outgoing import OutgoingTask
+from sybline.celery.application.workers.eta_events import report_etas
 from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import connected_app, new_app, take_all, take_headers, url_of
 

@@ -16,7 +16,7 @@ from celery import Celery
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
 from sybline.celery.application.installation import JobWorker
-from sybline.celery.application.requests import JobRequest, current_consumer
+from sybline.celery.application.workers.requests import JobRequest, current_consumer
 from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker

@@ -17,10 +17,10 @@ from kombu.asynchronous import Hub
 from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
-from sybline.celery.application import commands  # noqa: F401 - a first import under short limits would keep them
 from sybline.celery.application.connections import WatchedConnection
-from sybline.celery.application.resuming import ResumingConsumer
-from sybline.client import job_failover
+from sybline.celery.application.senders import commands  # noqa: F401 - a first import under short limits would keep them
+from sybline.celery.application.workers.resuming import ResumingConsumer
+from sybline.client.amqp_workers import failover as job_failover
 from sybline.dramatiq import SyblineBroker, connections
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.celery_apps import new_app, url_of
@@ -37,7 +37,7 @@ def _short_limits(monkeypatch) -> None:
         monkeypatch.setattr(job_failover, name, SILENCE_S)
     monkeypatch.setattr(job_failover, "WORKER_TICK_S", job_failover.SENDER_TICK_S)
     monkeypatch.setattr(connections, "CONNECT_S", SILENCE_S)
-    monkeypatch.setattr("sybline.client.http2.PING_S", 10 * HANG_S)
+    monkeypatch.setattr("sybline.client.connections.http2.PING_S", 10 * HANG_S)
 
 
 short_limits = pytest.mark.usefixtures("_short_limits")
@@ -363,7 +363,7 @@ async def test_command_only_warns_during_an_alarm(caplog) -> None:
     ids=["ping", "inspect", "mingle", "positional"],
 )
 async def test_call_that_asks_for_replies_gets_none_during_an_alarm(call: Any, replies: Any, monkeypatch) -> None:
-    monkeypatch.setattr("sybline.celery.application.commands._CONFIRM_S", 1.5)
+    monkeypatch.setattr("sybline.celery.application.senders.commands._CONFIRM_S", 1.5)
 
     def program(scene: Scene) -> None:
         scene.amqp.api.log.short = ALARM

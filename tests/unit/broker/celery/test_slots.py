@@ -7,7 +7,7 @@ from celery.concurrency import prefork
 from celery.worker import state
 from kombu.common import QoS
 
-from sybline.celery.application import consuming
+from sybline.celery.application.workers import consuming
 
 
 def test_running_task_keeps_its_slot_until_it_ends(monkeypatch) -> None:

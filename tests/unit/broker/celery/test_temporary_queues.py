@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
-
 from sybline.celery.transport import declarations, results
+
 from sybline.client.errors import PublishError
 from sybline.delivery import consumers
 from tests.support.api_server import Api

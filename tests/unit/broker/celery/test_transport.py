@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue
 from kombu.exceptions import InconsistencyError
+from sybline.celery.transport import countdowns, declarations, leases
 
 from sybline import limits
-from sybline.celery.transport import countdowns, declarations, leases
 from sybline.client.errors import PublishError, UnavailableError
 from sybline.state_machine.commands import PutVhost, VhostSettings
 from sybline.v1 import mq_pb2

@@ -8,8 +8,8 @@ import traceback
 import pytest
 from kombu import Connection
 from kombu.utils.url import maybe_sanitize_url
-
 from sybline.celery.transport.urls import addresses_of, credentials_of, vhost_of
+
 from tests.support.waiting import HANG_S
 
 LOGIN = "sybline://shop:hunter2%2F@"

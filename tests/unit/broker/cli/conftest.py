@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import MemberClient
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from tests.support.admin_cli import Run, Typed, parse
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD

@@ -14,7 +14,7 @@ from sybline.cli.commands import consuming
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
 from sybline.cli.runner import NO_READER_STATUS
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.errors import NoLeader
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE

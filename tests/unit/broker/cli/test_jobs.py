@@ -6,7 +6,7 @@ import json
 import pytest
 
 from sybline.cli.main import build_parser, main
-from sybline.client import job_queues
+from sybline.client.job_views import queues as job_queues
 from sybline.v1 import queues_pb2 as pb
 from tests.support.python_client import connect, total
 

@@ -10,7 +10,7 @@ import pytest
 from sybline.cli.arguments import UsageError
 from sybline.cli.connection import load_access
 from sybline.cli.main import build_parser, main
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.ports import free_port

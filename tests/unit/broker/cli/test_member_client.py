@@ -9,8 +9,8 @@ from sybline import connect
 from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, connected
-from sybline.client import connection
-from sybline.client.access import Access, Certificates
+from sybline.client.connections import connection
+from sybline.client.connections.access import Access, Certificates
 from sybline.errors import (
     Behind,
     NoLeader,

@@ -11,7 +11,7 @@ from sybline.cli.commands import members
 from sybline.cli.commands.members import explain_forced_removal, run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, CommandFailed
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.errors import (
     Behind,
     DeadlinePassed,

@@ -19,8 +19,8 @@ from sybline.cli.connection import load_access
 from sybline.cli.main import build_parser, main
 from sybline.cli.member_client import CommandFailed
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS
-from sybline.client.access import Access
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access
 from sybline.errors import NoLeader, OutcomeUnknown
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
@@ -379,7 +379,7 @@ async def test_publish_is_retried_until_a_new_cluster_has_all_its_expected_voter
 async def test_publish_with_unknown_outcome_is_not_retried_after_the_deduplication_window(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sybline.client.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
+    monkeypatch.setattr("sybline.client.publishing.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
         before = len(api.log.proposed)
@@ -394,7 +394,7 @@ async def test_publish_that_was_definitely_not_stored_is_retried_past_the_dedupl
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run("publish", "--create", "orders", "before")
-    monkeypatch.setattr("sybline.client.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
+    monkeypatch.setattr("sybline.client.publishing.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
     before = len(api.log.proposed)
 
     def lose() -> None:

@@ -14,7 +14,7 @@ from msgspec import structs
 from structlog.testing import capture_logs
 
 import sybline
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.client.declarations import declare_queue
 from sybline.config.keys import KEYS
 from sybline.console.app import Console

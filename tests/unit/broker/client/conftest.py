@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 import sybline
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.http2 import Http2Channel
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, connect
 from tests.unit.broker.client.relay import Relay

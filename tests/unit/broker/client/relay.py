@@ -6,7 +6,7 @@ from typing import Any
 
 import sybline
 from sybline.addresses import host_and_port
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.ports import free_port
 from tests.support.python_client import WAIT_S

@@ -7,7 +7,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.client import consume_stream, consumer, subscription
+from sybline.client.consuming import consume_stream, consumer, subscription
 from sybline.delivery.consumer import LEASE_MS
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, total

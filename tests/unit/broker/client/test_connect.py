@@ -7,7 +7,7 @@ import pytest
 
 import sybline
 from sybline.client import broker as client
-from sybline.client.access import Access, Certificates
+from sybline.client.connections.access import Access, Certificates
 from tests.support.certificates import PEM_SPELLINGS, Authority, files_in, material
 from tests.support.ports import free_port
 

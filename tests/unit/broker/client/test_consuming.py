@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 import sybline
-from sybline.client import consumer, subscription
-from sybline.client import message as message_module
-from sybline.client.access import Access
 from sybline.client.broker import Broker
-from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX
+from sybline.client.connections.access import Access
+from sybline.client.consuming import consumer, subscription
+from sybline.client.consuming import message as message_module
+from sybline.client.consuming.prefetch import ADAPTIVE_PREFETCH_MAX
 from sybline.delivery.consumer import LEASE_MS
 from sybline.state_machine.commands import Caller, CloseSession, DeleteQueue, OpenSession
 from sybline.testing.member import USER, MemoryMember

@@ -10,7 +10,7 @@ import pytest
 
 import sybline
 import sybline.testing
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.testing.member import USER, MemoryCall, MemoryMember
 from sybline.v1 import streams_pb2 as pb
 from tests.support.waiting import HANG_S, wait_for

@@ -8,9 +8,9 @@ import pytest
 
 PROGRAM = """
 import asyncio, resource
-from sybline.client.access import Access
-from sybline.client.connection import Connection
-from sybline.client.publisher import FRAME_BYTES
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
+from sybline.client.publishing.publisher import FRAME_BYTES
 
 async def new_pages():
     Connection(Access(("127.0.0.1:1",), "", "")).members.get()  # a channel, which connects with its first call

@@ -10,8 +10,8 @@ import pytest
 from h2.settings import SettingCodes
 
 import sybline
-from sybline.client.access import Access
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.access import Access
+from sybline.client.connections.http2 import Http2Channel
 from sybline.v1.accounts_pb2 import WhoAmIRequest
 from tests.support.api_server import Api, build_server
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -85,8 +85,8 @@ async def test_closing_the_channel_while_connecting_closes_the_new_connection() 
 FORKS = """
 import os, signal, sys, time
 import sybline
-from sybline.client.access import Access
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.access import Access
+from sybline.client.connections.http2 import Http2Channel
 
 def connect():
     access = Access((os.environ["ADDRESS"],), os.environ["ADMIN"], os.environ["SYB_PASSWORD"])

@@ -7,9 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from sybline.client import job_failover, job_resuming
-from sybline.client.job_leases import LeaseChannel, WorkerLeases
-from sybline.client.job_resuming import Resumer, read_resume_options
+from sybline.client.amqp_workers import failover as job_failover
+from sybline.client.amqp_workers import resuming as job_resuming
+from sybline.client.amqp_workers.leases import LeaseChannel, WorkerLeases
+from sybline.client.amqp_workers.resuming import Resumer, read_resume_options
 
 
 @pytest.fixture

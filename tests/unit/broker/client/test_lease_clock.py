@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from sybline import Message
-from sybline.client import message as message_module
+from sybline.client.consuming import message as message_module
 from tests.support.waiting import wait_for
 
 
@@ -13,7 +13,7 @@ def pass_time(api, monkeypatch, seconds: float) -> None:
     api.log.advance(seconds)
     before = message_module.read_lease_clock_s
     for module in ("message", "subscription"):
-        monkeypatch.setattr(f"sybline.client.{module}.read_lease_clock_s", lambda: before() + seconds)
+        monkeypatch.setattr(f"sybline.client.consuming.{module}.read_lease_clock_s", lambda: before() + seconds)
 
 
 @pytest.mark.parametrize("is_own", [False, True], ids=["queue", "consumer"])

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import grpc
 import pytest
 
-from sybline.client.streams import run_duplex
+from sybline.client.connections.streams import run_duplex
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api
 from tests.support.python_client import connect

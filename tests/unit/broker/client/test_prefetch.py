@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX, Prefetch
+from sybline.client.consuming.prefetch import ADAPTIVE_PREFETCH_MAX, Prefetch
 
 
 def handle(supply: Prefetch, *, each_s: float, rounds: int) -> int:

@@ -12,8 +12,8 @@ import sybline
 import sybline.testing
 from sybline import limits
 from sybline.api.messaging import publish as publish_stream
-from sybline.client.frame import Frame
-from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions, read_options
+from sybline.client.publishing.frame import Frame
+from sybline.client.publishing.publish_options import DEFAULT_OPTIONS, PublishOptions, read_options
 from sybline.errors import MembersTooOld
 from sybline.service.validation import invalid
 from sybline.v1 import streams_pb2 as pb

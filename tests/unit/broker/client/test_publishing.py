@@ -12,7 +12,7 @@ import pytest
 import sybline
 from sybline import limits
 from sybline.api.messaging import publish as publish_stream
-from sybline.client import publisher
+from sybline.client.publishing import publisher
 from sybline.service.context import ApiContext
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply

@@ -11,8 +11,8 @@ import pytest
 import sybline
 from sybline import limits
 from sybline.api.server import ApiServer
-from sybline.client import consume_stream, subscription
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
+from sybline.client.consuming import consume_stream, subscription
 from sybline.errors import NoLeader, OutcomeUnknown
 from sybline.state_machine.commands import OpenReader, PositionRange, Purge, ResetReader
 from sybline.state_machine.queues.leases import deleted_messages

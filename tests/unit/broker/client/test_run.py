@@ -9,7 +9,7 @@ import pytest
 
 import sybline
 import sybline.testing
-from sybline.client.handlers import retry_delay_s
+from sybline.client.consuming.handlers import retry_delay_s
 
 
 async def coroutine(*_: object) -> None:

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 import sybline
-from sybline.client import status
+from sybline.client.connections import status
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.python_client import connect, total

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 import sybline
-from sybline.client import publisher, timeouts
+from sybline.client.connections import timeouts
+from sybline.client.publishing import publisher
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for

@@ -9,9 +9,9 @@ import pytest
 
 import sybline
 import sybline.testing
-from sybline.client.access import Access
-from sybline.client.channels import open_channel
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.access import Access
+from sybline.client.connections.channels import open_channel
+from sybline.client.connections.http2 import Http2Channel
 from sybline.service import call
 from sybline.state_machine.commands import Policy, PutPolicy, PutVhost, VhostSettings
 from sybline.v1 import accounts_pb2

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sybline.client.environment import URL_VARIABLE
+from sybline.client.connections.environment import URL_VARIABLE
 from sybline.config import ConfigError, LoadedSettings, load_settings
 from sybline.config.compat.original_names import NAMES
 from sybline.config.keys import KEYS, format_setting_value, value_of

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from sybline.client import job_queues
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
+from sybline.client.job_views import queues as job_queues
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from tests.support.api_server import CLUSTER_ID, serving_api

@@ -7,8 +7,8 @@ from typing import Any
 import grpc
 import pytest
 
-from sybline.client.access import Access
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import Connection
 from sybline.console.gateway import Gateway
 from sybline.v1 import accounts_pb2, mq_pb2
 from tests.support.api_server import serving_api

@@ -12,7 +12,7 @@ import pytest
 from sybline.auth.claims import LoginRejectedError
 from sybline.auth.https import HttpsClient, ProviderError
 from sybline.cli.commands import console
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.clock import SystemClock
 from sybline.config import ConfigError, validate_settings_tree
 from sybline.config.login_settings import load_token_verifier

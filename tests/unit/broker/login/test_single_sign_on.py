@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.console.single_sign_on import SignOnOptions

@@ -10,8 +10,8 @@ import pytest
 
 import sybline
 from sybline.cli.main import main
-from sybline.client import login
-from sybline.client.access import read_token_file
+from sybline.client.connections import login
+from sybline.client.connections.access import read_token_file
 from sybline.state_machine.commands import AssignRole, SetClock
 from tests.support.amqp import Channel
 from tests.support.client import Client

@@ -7,7 +7,7 @@ import pytest
 from sybline.cli.arguments import UsageError
 from sybline.cli.connection import load_access
 from sybline.cli.main import build_parser
-from sybline.client.access import Certificates
+from sybline.client.connections.access import Certificates
 from tests.support.certificates import PEM_SPELLINGS, Authority, files_in, material
 
 

@@ -19,8 +19,8 @@ from sybline.auth.session_store import SessionStore, StoreOptions, StoreUnreacha
 from sybline.backup.s3 import S3Store
 from sybline.backup.store import BackupError
 from sybline.cli.dev.processes import _why_not_ready
-from sybline.client.access import Access, Certificates
-from sybline.client.http2 import Http2Channel
+from sybline.client.connections.access import Access, Certificates
+from sybline.client.connections.http2 import Http2Channel
 from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi
 from sybline.dramatiq import SyblineBroker

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.state_machine import versions
 from sybline_operator.topology.brokers import Brokers
 from tests.support.api_server import serving_api

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.state_machine.commands import AssignRole, DeleteUser, SetUserTags
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import vhosts_pb2

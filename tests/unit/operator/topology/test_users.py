@@ -5,7 +5,7 @@ from typing import Any
 import pika
 import pytest
 
-from sybline.client.url import parse_url
+from sybline.client.connections.url import parse_url
 from sybline.state_machine.commands import (
     AssignRole,
     ClientIdentity,

@@ -1,1 +1,1 @@
-"""What `setup` adds to an application. `installation.py` adds `sending.py` to senders and `consuming.py` to workers."""
+"""What `setup` does: `installation.py` adds `senders/` to every process, and `workers/` to each worker."""

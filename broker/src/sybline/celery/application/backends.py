@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from sybline.celery.application.result_guards import ResultGuard
-from sybline.celery.application.result_keys import KeyFreeing, has_key
+from sybline.celery.application.workers.result_guards import ResultGuard
+from sybline.celery.application.workers.result_keys import KeyFreeing, has_key
 from sybline.celery.mixins import extend
 
 

@@ -19,10 +19,10 @@ from kombu.utils.url import parse_url
 from sybline import limits
 from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
-from sybline.client import job_failover
+from sybline.client.amqp_workers import failover as job_failover
+from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+from sybline.client.amqp_workers.resuming import new_client_properties, note_refused_login
 from sybline.client.forks import release_descriptor
-from sybline.client.job_failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
-from sybline.client.job_resuming import new_client_properties, note_refused_login
 
 _UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
 

@@ -8,11 +8,11 @@ from celery import Celery, bootsteps, signals
 
 from sybline.celery import patches
 from sybline.celery.application import backends, defaults
-from sybline.celery.application.calls import wrap_calls
-from sybline.celery.application.eta_events import report_etas
-from sybline.celery.application.job_queues import warn_of_unknown_queues
-from sybline.celery.application.sending import extend_sending, has_setup
-from sybline.celery.application.task_options import options_of
+from sybline.celery.application.senders.calls import wrap_calls
+from sybline.celery.application.senders.sending import extend_sending, has_setup
+from sybline.celery.application.senders.task_options import options_of
+from sybline.celery.application.workers.eta_events import report_etas
+from sybline.celery.application.workers.job_queues import warn_of_unknown_queues
 from sybline.celery.events import EventBatching
 from sybline.celery.exception_chains import keep_chain
 from sybline.celery.links import link_of
@@ -72,9 +72,9 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
 
     def create(self, worker: Any) -> None:
         # A pool such as celery-aio-pool replaces functions that Celery's consumer binds, so that is imported only now.
-        from sybline.celery.application.consuming import JobConnection, JobConsumer
-        from sybline.celery.application.locks import Mailbox
-        from sybline.celery.application.orphans import Orphans
+        from sybline.celery.application.workers.consuming import JobConnection, JobConsumer
+        from sybline.celery.application.workers.locks import Mailbox
+        from sybline.celery.application.workers.orphans import Orphans
         from sybline.celery.revocations.worker import RevokedTasks
 
         patches.check("worker")

@@ -4,9 +4,9 @@ import logging
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sybline.celery.application.batches import open_batch
-from sybline.celery.application.outgoing import OutgoingTask
-from sybline.celery.application.pipeline import Pipeline, serialize
+from sybline.celery.application.senders.batches import open_batch
+from sybline.celery.application.senders.outgoing import OutgoingTask
+from sybline.celery.application.senders.pipeline import Pipeline, serialize
 from sybline.celery.beat.runner import EntryRunner, PlannedRun
 from sybline.celery.beat.sending import TIMEOUT_S
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER

@@ -14,7 +14,7 @@ from django_celery_beat.clockedschedule import clocked
 from django_celery_beat.schedulers import DatabaseScheduler, ModelEntry
 
 from sybline.celery import patches, used_names
-from sybline.celery.application.pipeline import can_pipeline
+from sybline.celery.application.senders.pipeline import can_pipeline
 from sybline.celery.beat import bursts
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.distant_entries import DistantEntries, read_versions, row_name

@@ -12,8 +12,8 @@ from celery.app.routes import MapRoute
 from kombu.common import ignore_errors
 
 from sybline.celery import patches
-from sybline.celery.application.batches import open_batch
-from sybline.celery.application.sending import has_setup
+from sybline.celery.application.senders.batches import open_batch
+from sybline.celery.application.senders.sending import has_setup
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock
 from sybline.celery.beat.record import Record

@@ -10,9 +10,9 @@ from celery.utils.imports import instantiate
 from kombu.exceptions import KombuError
 from kombu.serialization import dumps
 
-from sybline.celery.application.broker_calls import call_broker
-from sybline.celery.application.commands import broadcast_confirmed
 from sybline.celery.application.connections import as_kombu_error, new_send
+from sybline.celery.application.senders.commands import broadcast_confirmed
+from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.links import link_of
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import encode_records, keys_of_command

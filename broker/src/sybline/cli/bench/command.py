@@ -9,7 +9,7 @@ from sybline.cli.arguments import UsageError, add_command, add_group, choice_kwa
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
 from sybline.cli.connection_flags import add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import run_client
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 
 _CONNECTIONS_MAX: Final = 1_000
 _IN_FLIGHT_MAX: Final = 100_000

@@ -20,8 +20,8 @@ from sybline import limits
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES, BenchResults
 from sybline.cli.member_client import CommandFailed
 from sybline.cli.signals import run_shielded
-from sybline.client.access import Access
 from sybline.client.broker import Broker
+from sybline.client.connections.access import Access
 from sybline.client.errors import BrokerError
 
 _SECONDS: Final = 10.0

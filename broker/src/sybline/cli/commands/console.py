@@ -13,7 +13,7 @@ from sybline.cli.connection import load_servers
 from sybline.cli.connection_flags import add_server_arguments
 from sybline.cli.credentials import load_secret
 from sybline.cli.runner import run_client, silence_grpc
-from sybline.client.access import Access, load_certificates
+from sybline.client.connections.access import Access, load_certificates
 from sybline.conventions.identities import RESERVED_PARAMETERS
 from sybline.util.server_packages import check_server_packages
 from sybline.util.text import trim, trim_path

@@ -20,7 +20,7 @@ from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, Member
 from sybline.cli.output import as_dict
 from sybline.cli.signals import run_shielded
 from sybline.cli.stdio import OutputWriter
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import messaging_pb2, mq_pb2
 

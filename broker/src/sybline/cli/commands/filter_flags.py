@@ -7,8 +7,8 @@ from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, require_utf8
-from sybline.client.filters import STATES
-from sybline.client.job_queues import JOB_STATES
+from sybline.client.job_views.filters import STATES
+from sybline.client.job_views.queues import JOB_STATES
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls

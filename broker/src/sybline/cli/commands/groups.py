@@ -7,7 +7,7 @@ from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.queue_messages import get_queue
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
-from sybline.client.job_queues import name_groups
+from sybline.client.job_views.queues import name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import BY_NAME, GROUP_EXCEPTION_OPTIONS, QueueOptions
 from sybline.queue_options.rates import Rate

@@ -12,7 +12,7 @@ from sybline.cli.commands.job_selection import JobSelection, hint_at_name, read_
 from sybline.cli.commands.scans import Counted, report_progress
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
-from sybline.client.job_queues import DUE, NOT_DUE
+from sybline.client.job_views.queues import DUE, NOT_DUE
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 

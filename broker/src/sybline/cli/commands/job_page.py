@@ -9,7 +9,7 @@ from sybline.cli.commands.job_history import format_runs
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_duration, format_table
-from sybline.client.job_operations import FoundJob
+from sybline.client.job_views.operations import FoundJob
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 

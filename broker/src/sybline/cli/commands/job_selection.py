@@ -11,7 +11,7 @@ from sybline.cli.commands.filter_flags import TIME_FORMS, parse_time_ms
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
-from sybline.client.job_queues import is_celerys_own, is_job_queue, name_failed_queue, routes_failures_elsewhere
+from sybline.client.job_views.queues import is_celerys_own, is_job_queue, name_failed_queue, routes_failures_elsewhere
 from sybline.client.listing import list_all
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls

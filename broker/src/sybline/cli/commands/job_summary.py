@@ -9,8 +9,8 @@ from sybline.cli.commands.job_selection import JobSelection, map_concurrently
 from sybline.cli.commands.queue_messages import format_queue_arguments
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
-from sybline.client import job_queues
-from sybline.client.job_queues import JOB_STATES, Wait
+from sybline.client.job_views import queues as job_queues
+from sybline.client.job_views.queues import JOB_STATES, Wait
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 

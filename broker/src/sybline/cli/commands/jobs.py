@@ -29,9 +29,9 @@ from sybline.cli.output import (
     format_table,
     without_empty_columns,
 )
-from sybline.client.job_operations import FoundJob
-from sybline.client.job_queues import JOB_STATES, effective_options, routes_failures_elsewhere
-from sybline.client.scans import Counts
+from sybline.client.job_views.operations import FoundJob
+from sybline.client.job_views.queues import JOB_STATES, effective_options, routes_failures_elsewhere
+from sybline.client.job_views.scans import Counts
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb

@@ -9,7 +9,7 @@ from sybline.cli.connection import load_access_for_login_command, load_saved_log
 from sybline.cli.connection_flags import add_profile_argument, add_vhost_argument
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
 from sybline.cli.runner import add_client_arguments, run_client
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.conventions.identities import is_jwt
 
 _TIMEOUT_S: Final = 30.0

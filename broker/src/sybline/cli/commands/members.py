@@ -28,7 +28,7 @@ from sybline.cli.member_client import PAUSE_S, CallFailed, CommandFailed, Member
 from sybline.cli.output import CommandResult, add_output_arguments, describe_interruption, show_result
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
 from sybline.cli.signals import run_until_stopped
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.v1 import admin_pb2 as admin
 
 _WAIT_S: Final = 30.0

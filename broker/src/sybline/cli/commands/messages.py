@@ -18,8 +18,8 @@ from sybline.cli.arguments import (
 from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.connection_flags import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
-from sybline.client.access import Access
-from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.client.connections.access import Access
+from sybline.client.publishing.publish_options import PublishKeywords, read_options
 from sybline.util.durations import parse_seconds
 
 _TIMEOUT_S: Final = 60.0

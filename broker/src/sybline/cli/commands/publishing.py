@@ -22,11 +22,11 @@ from sybline.cli.commands.consuming import open_stdout, print_body
 from sybline.cli.member_client import RESTART_S, CallFailed, CommandFailed, SessionRenewer
 from sybline.cli.signals import run_shielded
 from sybline.cli.stdio import read_lines
-from sybline.client.access import Access
 from sybline.client.broker import Broker
-from sybline.client.connection import NO_SESSION
+from sybline.client.connections.access import Access
+from sybline.client.connections.connection import NO_SESSION
 from sybline.client.errors import BrokerError, UnavailableError
-from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.client.publishing.publish_options import PublishKeywords, read_options
 from sybline.client.retries import retry_while
 from sybline.util.text import escape_controls
 

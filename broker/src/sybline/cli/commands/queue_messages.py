@@ -17,8 +17,8 @@ from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_other
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
-from sybline.client.job_queues import name_failed_queue
-from sybline.client.scans import Counts
+from sybline.client.job_views.queues import name_failed_queue
+from sybline.client.job_views.scans import Counts
 from sybline.queue_options import QueueOptions
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb

@@ -1,7 +1,7 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
 from sybline.cli.output import format_duration, format_table, without_empty_columns
-from sybline.client.job_queues import name_groups
+from sybline.client.job_views.queues import name_groups
 from sybline.console.troubles import SKIPPED, count_rejected, describe_delivery_throttle, find_queue_problems
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.advice import UNACKED_LIMITS

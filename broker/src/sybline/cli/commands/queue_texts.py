@@ -16,7 +16,7 @@ from sybline.cli.output import (
     with_owner_column,
     without_empty_columns,
 )
-from sybline.client.job_queues import name_groups
+from sybline.client.job_views.queues import name_groups
 from sybline.console.troubles import describe_delivery_throttle
 from sybline.limits import TTL_MS_MAX
 from sybline.queue_options import (

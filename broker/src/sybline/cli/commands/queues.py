@@ -34,7 +34,7 @@ from sybline.client.declarations import (
     update_limits,
     update_queue,
 )
-from sybline.client.job_queues import name_groups
+from sybline.client.job_views.queues import name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import (
     FIELDS,

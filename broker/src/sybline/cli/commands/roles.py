@@ -8,8 +8,8 @@ from sybline.cli.arguments import parse_text
 from sybline.cli.command_groups import PREFIX, AddArguments, AdminCommand, CommandGroup, argument, repeatable
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
+from sybline.client.connections.vhosts import USUAL_DEFAULT_VHOST
 from sybline.client.listing import list_all
-from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.state_machine.permissions.actions import OPERATIONS
 from sybline.util.text import format_count
 from sybline.v1 import accounts_pb2 as pb

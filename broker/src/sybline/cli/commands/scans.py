@@ -13,8 +13,8 @@ import grpc
 from sybline.cli.arguments import print_diagnostics
 from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
 from sybline.cli.signals import run_shielded
-from sybline.client.job_operations import JobOperations
-from sybline.client.scans import Scan, Take
+from sybline.client.job_views.operations import JobOperations
+from sybline.client.job_views.scans import Scan, Take
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 

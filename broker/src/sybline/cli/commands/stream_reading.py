@@ -13,7 +13,7 @@ from sybline.cli.commands.consuming import describe_count_not_reached, open_stdo
 from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
 from sybline.cli.output import CommandResult, as_dict
 from sybline.cli.signals import run_shielded
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 from sybline.util.text import format_count
 from sybline.v1 import messaging_pb2, queues_pb2
 

@@ -8,8 +8,8 @@ from typing import Final
 from sybline.cli.commands import consuming, stream_reading
 from sybline.cli.commands.publishing import BrokerWithDeadline, connected_broker
 from sybline.cli.member_client import CallFailed, CommandFailed
-from sybline.client.access import Access
-from sybline.client.message import Message
+from sybline.client.connections.access import Access
+from sybline.client.consuming.message import Message
 from sybline.util.text import format_count
 from sybline.v1 import messaging_pb2, streams_pb2
 

@@ -13,8 +13,8 @@ from sybline.cli.credentials import load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
 from sybline.cli.prompts import ask_new_password
+from sybline.client.connections.vhosts import USUAL_DEFAULT_VHOST
 from sybline.client.listing import list_all
-from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
 from sybline.conventions.role_names import per_user_role_name
 from sybline.conventions.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants

@@ -8,7 +8,7 @@ from sybline.cli.commands.filter_flags import check_ids_stand_alone, read_filter
 from sybline.cli.commands.scans import Counted, Jobs, describe_released, read_limit
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult
-from sybline.client.scans import Scan
+from sybline.client.job_views.scans import Scan
 from sybline.util.durations import parse_duration_ms, write_duration
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sybline.cli.dev.processes import MEMBERS_TO_LOSE_ONE, MemberSupervisor
-from sybline.client.access import Access, Certificates
-from sybline.client.connection import IDEMPOTENCY_KEY, REPEATED, Connection
+from sybline.client.connections.access import Access, Certificates
+from sybline.client.connections.connection import IDEMPOTENCY_KEY, REPEATED, Connection
 from sybline.client.errors import BrokerError
 from sybline.v1 import admin_pb2, mq_pb2
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from sybline.cli.dev.processes import MemberPlan
-from sybline.client.access import Access, Certificates
-from sybline.client.connection import Connection
+from sybline.client.connections.access import Access, Certificates
+from sybline.client.connections.connection import Connection
 from sybline.client.errors import BrokerError
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.v1 import accounts_pb2 as pb

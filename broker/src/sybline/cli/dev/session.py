@@ -29,7 +29,7 @@ from sybline.cli.dev.demo import DemoFailed, DemoRejected, run_demo
 from sybline.cli.dev.guest import GUEST, GuestError, marker_path, reconcile_guest
 from sybline.cli.dev.processes import MemberExited, MemberSupervisor
 from sybline.cli.runner import INTERRUPTED_STATUS
-from sybline.client.access import Access, load_certificates
+from sybline.client.connections.access import Access, load_certificates
 from sybline.config import load_settings
 from sybline.config.settings import Settings
 from sybline.console.serving import serve

@@ -9,7 +9,7 @@ from typing import Any, Final
 from sybline.cli.arguments import add_command, seconds
 from sybline.cli.connection_flags import add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import INTERRUPTED_STATUS, run_client
-from sybline.client.access import Access
+from sybline.client.connections.access import Access
 
 _EVERY_S: Final = 2.0
 _EXAMPLES: Final = """\

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from sybline.cli.commands.member_tables import describe_member, role_of, state_of
 from sybline.cli.member_client import CommandFailed, SessionRenewer
 from sybline.cli.output import format_duration, format_table
-from sybline.client.access import CONNECT_S, Access
-from sybline.client.connection import NO_SESSION, Connection
+from sybline.client.connections.access import CONNECT_S, Access
+from sybline.client.connections.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, Histories, History

@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager, closing
 
 import grpc
 import pytest
+from sybline.api.engines.private_address import PrivateAddress
+from sybline.api.engines.relay import Relay
 
 from sybline import limits
 from sybline.api.engines import private_address
 from sybline.api.engines.client_connection import Port
-from sybline.api.engines.private_address import PrivateAddress
-from sybline.api.engines.relay import Relay
 from tests.support import raw_http2 as h2
 from tests.support.api_server import Api, serving_api
 from tests.support.waiting import HANG_S, wait_for

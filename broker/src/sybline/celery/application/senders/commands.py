@@ -1,0 +1,90 @@
+"""Confirms the commands of remote control that get no reply, and sends them past a silent member, like tasks."""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from kombu.exceptions import OperationalError
+
+from sybline.celery.application.connections import as_kombu_error, new_send
+from sybline.celery.application.senders.outgoing import OutgoingTask
+from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, serialize
+from sybline.celery.mixins import Extension, extend
+from sybline.client.amqp_workers.failover import RESPONSE_S, current_send
+
+_CONFIRM_S: Final = RESPONSE_S + 2  # It follows the limits for a silent member.
+_REPLY_AT: Final = 3  # Of the parameter `reply`, among those after the command.
+_sender: ContextVar[Any] = ContextVar("sender", default=None)  # The application whose command is being sent.
+log = logging.getLogger(__name__)
+
+
+def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: str, *values: Any, **options: Any) -> Any:
+    """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command or an alarm.
+
+    A caller that asks for replies sees a loss by their absence. It may be a probe, which an alarm must not delay.
+    """
+    if options.get("reply") or any(values[_REPLY_AT : _REPLY_AT + 1]):
+        return broadcast(command, *values, **options)
+    extend(control.mailbox, _Mailbox)
+    token = _sender.set(control.app)
+    try:
+        return broadcast(command, *values, **options)
+    finally:
+        _sender.reset(token)
+
+
+@contextmanager
+def _sending(connection: Any) -> Iterator[None]:
+    with as_kombu_error(), ExitStack() as stack:
+        if current_send.get() is None:  # That of a revocation also covers its record.
+            stack.enter_context(new_send(connection.transport_options))
+        yield
+
+
+class _Mailbox(Extension):
+    def __call__(self, *values: Any, **options: Any) -> Any:
+        return extend(self._inherited.__call__(*values, **options), _Mailbox)  # It is a copy, without the mixin.
+
+    @contextmanager
+    def producer_or_acquire(self, *values: Any, **options: Any) -> Iterator[Any]:
+        with self._inherited.producer_or_acquire(*values, **options) as producer:
+            is_confirmed = (app := _sender.get()) is not None and can_pipeline(producer.connection)
+            yield _CommandProducer(app, producer) if is_confirmed else producer
+
+
+class _FullQueueError(Exception):
+    """A listener's queue has rejected a command. kombu must not retry that, which would last as long as it is full."""
+
+
+class _Command(OutgoingTask):
+    def nack_error(self, reason: str) -> Any:
+        return _FullQueueError(reason)
+
+
+class _CommandProducer:
+    """Stands for a kombu producer while one command is published."""
+
+    def __init__(self, app: Any, producer: Any) -> None:
+        self._app, self._producer = app, producer
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._producer, name)
+
+    def publish(self, body: Any, **options: Any) -> None:
+        serialize(command := _Command(body["method"], {}, body=body, options=options))
+        pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
+        try:
+            with _sending(self._producer.connection):
+                pipeline.add(command)
+                pipeline.flush()
+        except _FullQueueError as error:
+            log.warning("The command %s was rejected by a full queue: %s", body["method"], error)
+        except OperationalError as error:
+            if not pipeline.is_blocked:
+                raise
+            # Released programs expect a command to return during an alarm.
+            log.warning("The command %s is not confirmed, and may arrive after the alarm: %s", body["method"], error)
+        finally:
+            pipeline.abort()  # After a confirm, this does nothing.

@@ -1,0 +1,123 @@
+"""A task on its way to the broker."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, Literal
+
+from amqp.exceptions import MessageNacked
+from celery.app.task import Context
+from celery.backends.base import DisabledBackend
+
+from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.application.senders.expiry import with_expiry
+from sybline.celery.links import link_of
+from sybline.jobs.schedule_headers import SCHEDULE_HEADER
+
+# The keywords of a call that continues a job. The last counts only if the running task has a successor.
+_CONTINUING: Final = ("retries", "parent_id", "replaced_task_nesting", "task_id")
+
+
+@dataclass(eq=False)
+class OutgoingTask:
+    """One call of `send_task`."""
+
+    name: str
+    call: dict[str, Any]  # The keywords of that call.
+    id: str = ""
+    body: Any = None
+    options: dict[str, Any] = field(default_factory=dict)  # The keywords of kombu's `Producer.publish`.
+    state: Literal["unsent", "unconfirmed", "stored", "duplicate", "rejected"] = "unsent"
+    position: int = 0  # In its batch.
+    has_backend: bool = False  # Whether its application stores results. It is set only for a task that expires.
+    is_debounced: bool = False
+    is_revocable: bool = True  # The relay of an outbox repeats a task with its id, so it can be its own duplicate.
+    eta: str = ""  # If the broker delays it.
+    was_unroutable: bool = False
+    number: str = ""  # Its sequence header, until the broker has answered that attempt.
+    may_have_copy: bool = False  # An attempt without a number got no answer.
+    # A weak reference, because a result that is freed late cancels the wait of another one with its id.
+    result: Callable[[], Any] | None = None
+    send_event: Callable[[Any], object] | None = None  # Publishes `task-sent` with a producer, after the confirm.
+
+    def remove_eta(self) -> None:
+        """Keep a worker from waiting for the eta too, unless a receiver of a signal has chosen another one."""
+        if self.eta and self.options["headers"].get("eta") == self.eta:
+            self.options["headers"] = self.options["headers"] | {"eta": None}
+        elif self.eta and isinstance(self.body, dict) and self.body.get("eta") == self.eta:  # Task protocol 1.
+            self.body = self.body | {"eta": None}
+
+    def publish(self, producer: Any) -> None:
+        """Publish the task with its retry policy, where no `Pipeline` can."""
+        link = link_of(connection := producer.connection)
+
+        def attempt() -> bool:
+            send = partial(producer.publish, self.body, **(self.options_for(producer) | {"retry": False}))
+            if link is None:
+                send()
+                return False
+            link.check_broker(producer.channel)
+            self.may_have_copy |= self.state == "unconfirmed"
+            self.state = "unconfirmed"
+            try:
+                return link.publish(producer.channel, send, needs_route=bool(self.options.get("declare")))
+            except connection.channel_errors as error:
+                if not isinstance(error, connection.connection_errors):
+                    self.on_rejected()
+                raise
+
+        self.on_confirmed(is_duplicate=self.with_retries(producer, attempt)())
+
+    def on_confirmed(self, *, is_duplicate: bool) -> None:
+        """Note the broker's ack. A task that may have been dropped for its own copy counts as stored."""
+        is_in_doubt = self.may_have_copy and SCHEDULE_HEADER not in self.options["headers"]
+        self.state, self.number = "duplicate" if is_duplicate and not is_in_doubt else "stored", ""
+
+    def on_rejected(self) -> None:
+        self.state, self.number = "unconfirmed" if self.may_have_copy else "rejected", ""
+
+    def options_for(self, producer: Any) -> dict[str, Any]:
+        """Return the options for one attempt. They depend on what the producer's cluster supports."""
+        if self.options.get("expiration") is None:
+            return self.options
+        return with_expiry(self.options, producer, has_backend=self.has_backend, in_chord=bool(self.call.get("chord")))
+
+    def continued_request(self, app: Any) -> Any:
+        """Return the running task's request if this is its retry, its callback, its next link or its chord's body."""
+        if not any(map(self.call.get, _CONTINUING)):  # Finding the running task takes longer.
+            return None
+        if not (running := app.current_worker_task) or (request := running.request).is_eager:
+            return None
+        has_successor = request.chord or request.chain or running.name == "celery.chord_unlock"
+        return request if has_successor or any(map(self.call.get, _CONTINUING[:-1])) else None
+
+    def outlasts_outage(self, app: Any) -> bool:
+        """Return whether the task continues a job, and its application has left the retries of a send on."""
+        return self.continued_request(app) is not None and bool(self.call.get("retry", app.conf.task_publish_retry))
+
+    def nack_error(self, reason: str) -> Any:
+        text = f"the broker has rejected the task {self.name}; its queue may be full"
+        return MessageNacked(f"{text} ({reason})" if reason else text)
+
+    def with_retries(self, producer: Any, attempt: Callable[[], Any]) -> Any:
+        """Return a function that calls `attempt` as often as `Producer.publish` would, and reconnects in between."""
+        if not self.options.get("retry"):
+            return attempt
+        policy = self.options.get("retry_policy") or {}
+        producer.connection.transport_options.update(policy)  # kombu's first attempt to connect reads it there.
+        return producer.connection.ensure(producer, attempt, **policy)
+
+    def _has_result(self, app: Any) -> bool:
+        """Return whether the task has run. An application may send it again with the same id."""
+        read = getattr(app.backend, "_get_task_meta_for", None)  # The public method would flush the batch again.
+        return not (read is None or isinstance(app.backend, DisabledBackend)) and read(self.id)["status"] != "PENDING"
+
+    def revoke(self, app: Any) -> None:
+        """Store the result of a duplicate, so that nobody waits for it."""
+        headers = self.options["headers"]
+        # The copies of an occurrence share their id with the task that runs.
+        has_own_id = self.is_revocable and SCHEDULE_HEADER not in headers
+        if has_own_id and not self.call.get("ignore_result") and not self._has_result(app):
+            request = Context(id=self.id, correlation_id=self.id, reply_to=self.options.get("reply_to"))
+            reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
+            app.backend.mark_as_revoked(self.id, reason, request=request)

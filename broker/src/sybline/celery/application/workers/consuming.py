@@ -1,0 +1,235 @@
+"""Extends the consumer of a worker with `setup`: its queues, its prefetch, and the messages that it cannot run."""
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from celery import bootsteps
+from celery.backends.base import Backend
+from celery.concurrency import solo
+from celery.exceptions import NotRegistered
+from kombu.common import ignore_errors
+from kombu.message import Message
+
+from sybline.celery import patches
+from sybline.celery.application.backends import JobBackend
+from sybline.celery.application.workers.acks import AckQueue, Keepalive
+from sybline.celery.application.workers.background import BackgroundCalls
+from sybline.celery.application.workers.given_up import REVOKED_TEXT, SUCCEEDED_TEXT, fail_message
+from sybline.celery.application.workers.job_queues import JobQueues, is_temporary
+from sybline.celery.application.workers.requests import JobRequest, current_consumer
+from sybline.celery.application.workers.resuming import ResumingConsumer
+from sybline.celery.application.workers.slots import Slots, reduces_prefetch
+from sybline.celery.application.workers.unknown_tasks import UnknownTasks
+from sybline.celery.envelope import unwrap_envelope
+from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.mixins import extend, with_mixin
+from sybline.jobs.endings import Ending
+from sybline.util.error_texts import describe_error
+
+log = logging.getLogger(__name__)
+
+
+class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
+    """Checks the broker and counts the slots, each time that a worker has connected."""
+
+    requires = ("celery.worker.consumer.tasks:Tasks",)
+
+    def __init__(self, consumer: Any, **options: Any) -> None:
+        super().__init__(consumer, **options)
+        if consumer.pool.is_green and not options.get("without_heartbeat") and isinstance(consumer.link, AmqpLink):
+            log.warning("With this pool, Celery can hang after losing its connection: pass --without-heartbeat")
+
+    def start(self, consumer: Any) -> None:
+        if (link := link_of(consumer.connection)) is not None:
+            link.check_broker(consumer.connection.default_channel)
+        consumer.background.start()
+        consumer.slots = Slots(consumer)
+        consumer.start_resumable_channel()
+        patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
+        if isinstance(link, AmqpLink) and consumer.hub is None:
+            _report_lost_connection(consumer)
+
+    def stop(self, consumer: Any) -> None:
+        consumer.job_queues.withheld.clear()
+        consumer.unknown_tasks.stop()
+        consumer.background.stop()
+
+
+def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
+    consumer.job_queues.prepare_new()
+    with consumer.slots.withheld():
+        consume(*values, **options)
+
+
+def _report_lost_connection(consumer: Any) -> None:
+    """Make a worker's loop fail once its connection is lost, so that Celery restarts its consumers."""
+    connection, drain_events = consumer.connection, consumer.connection.drain_events
+
+    def drain_if_connected(**options: Any) -> Any:
+        consumer.raise_if_lost()
+        return drain_events(**options)
+
+    patches.DRAIN_EVENTS.apply(connection, drain_if_connected)
+
+
+class JobConsumer(ResumingConsumer):
+    """A mixin for the class that `worker_consumer` names."""
+
+    app: Any
+    conninfo: Any
+    initial_prefetch_count: int
+    prefetch_multiplier: int
+    slots: Slots
+    task_buckets: dict[str, Any]
+
+    def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
+        self.link = link_of(options["app"].connection_for_read())
+        self.acks = AckQueue(options["hub"])
+        self.keepalive = Keepalive(self.acks)
+        self.background = BackgroundCalls(self)
+        self.unknown_tasks = UnknownTasks(self)
+        self._queues_by_tag: dict[str, str] = {}
+        self._opened: Any = None  # py-amqp's connection, as `connect` has opened it.
+        self.job_queues = JobQueues(self, options["app"])
+        # The loop itself runs the task, or waits for a free greenlet.
+        if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
+            on_task_request = self.keepalive.active()(on_task_request)
+        super().__init__(on_task_request, *values, **options)
+
+    # --- connections and queues ---
+    def connect(self) -> Any:
+        self._queues_by_tag = {}
+        if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
+            # The command `autoscale` leaves the pool's size here.
+            self.initial_prefetch_count = self.max_prefetch_count
+        connection = self._inherited.connect()
+        self._opened = connection.connection if isinstance(self.link, AmqpLink) else None
+        return connection
+
+    def raise_if_lost(self) -> None:
+        """Have Celery restart its consumers if kombu has replaced their connection, which it does silently."""
+        if self._opened is not None and not self._opened.connected:
+            raise ConnectionError("the connection to the broker was lost")
+
+    def ensure_connected(self, conn: Any) -> Any:
+        connection = super().ensure_connected(conn)
+        if isinstance(self.link, AmqpLink):
+            self.keepalive.watch(connection.connection)
+        return connection
+
+    def cancel_task_queue(self, queue: str) -> None:
+        self.job_queues.withheld.pop(queue, None)
+        self._inherited.cancel_task_queue(queue)
+
+    def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
+        self.raise_if_lost()  # The loop starts next, and a step such as mingle may have ignored the error.
+        handle = super().create_task_handler(*values, **options)
+
+        def handle_as_current(message: Any) -> object:
+            current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
+            unwrap_envelope(message)
+            return handle(message)
+
+        return handle_as_current
+
+    def job_queue_of(self, message: Any) -> str:
+        """Return the queue of a message that has just arrived, or "" if that has no job defaults."""
+        tag = message.delivery_info.get("consumer_tag")
+        if self.link is not None and tag not in self._queues_by_tag:
+            tags = self.task_consumer._active_tags
+            for queue in self.task_consumer.queues:
+                self._queues_by_tag[tags.get(queue.name)] = "" if is_temporary(queue) else queue.name
+        return self._queues_by_tag.get(tag, "")
+
+    def update_strategies(self) -> None:
+        for task in self.app.tasks.values():
+            task.Request = with_mixin(task.Request, JobRequest)
+            try:
+                backend = task.backend  # It may be the task's own.
+            except Exception as error:  # noqa: BLE001 - an application's property may need a request
+                log.debug("The backend of the task %s is not guarded: %r", task.name, error)
+                continue
+            if isinstance(backend, Backend):
+                extend(backend, JobBackend)
+        self._inherited.update_strategies()
+
+    # --- acks ---
+    def register_with_event_loop(self, hub: Any) -> None:
+        self.acks.register()
+        self._inherited.register_with_event_loop(hub)
+
+    def call_soon(self, p: Any, *values: Any, **options: Any) -> Any:
+        if isinstance(getattr(p, "__self__", None), Message):  # Celery has `call_soon_ack` only from 5.7 on.
+            return self.acks.submit(p, *values, **options)
+        return self._inherited.call_soon(p, *values, **options)
+
+    def call_soon_ack(self, p: Any, *values: Any, **options: Any) -> None:
+        self.acks.submit(p, *values, **options)
+
+    @property
+    def sends_exceptions(self) -> bool:
+        return bool(self.conninfo.transport_options.get("send_exceptions", True))
+
+    def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
+        """Set the error text of the reject that follows, which also reports a lost connection."""
+        is_own = Ending.UNSTORED in ending and error.startswith((REVOKED_TEXT, SUCCEEDED_TEXT))  # An orphan needs it.
+        if self.link is not None and (self.sends_exceptions or ending):
+            error = error if self.sends_exceptions or is_own else ""
+            ignore_errors(self, self.link.set_error_text, message, error, ending)
+
+    def mark_failed(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
+        """Have the job history record the ack that follows as a failure."""
+        if self.link is not None:
+            error = error if self.sends_exceptions else "No details"
+            ignore_errors(self, self.link.set_error_text, message, error, ending)
+
+    # --- prefetch ---
+    @property
+    def max_prefetch_count(self) -> int:
+        """After a reconnect, Celery would take the pool's current size, and no further task would make it grow."""
+        scaler = getattr(self.controller, "autoscaler", None)
+        return int(scaler.max_concurrency * self.prefetch_multiplier if scaler else self._inherited.max_prefetch_count)
+
+    def _schedule_bucket_request(self, bucket: Any) -> None:  # See `patches.RATE_LIMIT`.
+        self._inherited._schedule_bucket_request(bucket)
+        self.adjust_prefetch()
+
+    def adjust_prefetch(self) -> None:
+        """Free the slots of the tasks that only wait in this worker."""
+        limited = sum(len(bucket.contents) for bucket in self.task_buckets.values() if bucket)
+        self.slots.set_waiting(limited + len(self.unknown_tasks.held))
+
+    # --- messages that cannot run ---
+    def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
+        def fail() -> None:
+            self.set_error_text(message, error, fail_message(self.app, message, NotRegistered(*exc.args)))
+            try:
+                self._inherited.on_unknown_task(body, message, exc)
+            except Exception:  # Celery stores the failure once more, after its reject.
+                if not message.acknowledged:
+                    raise
+                log.exception("The result backend has failed for an unknown task")
+
+        error = describe_error(f"NotRegistered: {exc}")
+        self.unknown_tasks.postpone(message, error, fail)
+
+    def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
+        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
+        self._inherited.on_invalid_task(body, message, exc)
+
+    def on_decode_error(self, message: Any, exc: Exception) -> None:
+        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
+        self._inherited.on_decode_error(_Undecodable(message), exc)
+
+
+class _Undecodable:
+    """A message for Celery's handler of decode errors, whose ack would delete it."""
+
+    def __init__(self, message: Any) -> None:
+        self._message = message
+        self.ack = message.reject
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._message, name)

@@ -1,0 +1,256 @@
+"""Extends the `Request` class of each task, so that a failed task is a dead letter with its error."""
+
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Final
+
+from billiard.einfo import ExceptionWithTraceback
+from billiard.pool import MaybeEncodingError
+from celery import VERSION, signals
+from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.utils.serialization import UnpickleableExceptionWrapper
+from celery.worker import state
+
+from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
+from sybline.celery import patches
+from sybline.celery.application.defaults import deletes_failures
+from sybline.celery.application.workers import given_up, result_guards, result_keys
+from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.exception_chains import chain_of
+from sybline.celery.links import lease_of
+from sybline.celery.mixins import Extension
+from sybline.jobs.endings import Ending
+from sybline.util.error_texts import describe_error
+
+_LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
+_NEVER_EXPECTED: Final = (*_LOST, TimeLimitExceeded, MemoryError, MaybeEncodingError, Reject)  # Whatever `throws` has.
+# The `JobConsumer` that has received the message. Tests may run several workers in one process.
+current_consumer: Final[ContextVar[Any]] = ContextVar("current_consumer")
+
+
+class JobRequest(Extension):
+    """A mixin for a task's `Request` class, which rejects the message where Celery would ack a failure."""
+
+    _error_text = ""  # Set while Celery handles a failure.
+    _is_ack_due = False
+    _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
+    _postponed: tuple[Callable[[], object], ...] = ()  # The handlers that wait for the unique key to be freed.
+    is_unstored = False  # The result backend has failed at its end.
+    id: str
+    task: Any
+    message: Any
+    expires: Any
+    acknowledged: bool
+    time_start: float | None
+    store_errors: bool
+    request_dict: dict[str, Any]
+
+    def __init__(self, *values: Any, **options: Any) -> None:
+        super().__init__(*values, **options)
+        if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
+            self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
+        self._job_consumer = current_consumer.get()
+        self._job_queue = self._job_consumer.job_queue_of(self.message)
+        if (lease := lease_of(self.message)) is not None:
+            lease.job = self
+        if self._job_queue and self.task.acks_late:
+            result_keys.note_key(self, self._job_queue)
+        result_guards.guard(self)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the task has started or ended, so that it gets a verdict whatever becomes of its connection."""
+        return bool(self.time_start or self._postponed)
+
+    def revoked(self) -> Any:
+        if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():
+            with self._holding_ack(f"{given_up.REVOKED_TEXT}the {kind} task expired at {self.expires.isoformat()}"):
+                return self._inherited.revoked()
+        # The copies of a broadcast share their id, and a revocation may be meant for one worker.
+        if self._job_queue and self._job_consumer.revocations.covers(self) and self.id not in state.revoked:
+            state.revoked.add(self.id)
+            try:
+                return self._inherited.revoked()
+            finally:
+                state.revoked.discard(self.id)  # A newer task may have the same id.
+        return self._inherited.revoked()
+
+    def _kind_kept_at_expiry(self) -> str:
+        """Return what makes this task a dead letter if it has expired, or "" if Celery may delete it."""
+        if (link := self._job_consumer.link) is not None and link.is_redriven(self.message):
+            return "redriven"
+        return "unique" if UNIQUE_EXPIRES_HEADER in self.message.headers and not self._inherited.chord else ""
+
+    def _after_key(self, handle: Callable[[], object], *, stores_result: bool = True) -> Any:
+        """Call a handler once the unique key is free, if it stores a result. The loop does not wait for that commit."""
+        is_nested = self._error_text or self._ack_error  # The outer handler decides on the ack when this one returns.
+        if self._postponed:
+            self._postponed += (handle,)
+        elif stores_result and not is_nested and self.store_errors and (free := result_keys.take_freeing(self)):
+            self._postponed = (handle,)
+            state.task_ready(self)  # Otherwise a revocation could end it again, and kill its process's next task.
+            self._job_consumer.background.run(free, self._run_postponed)
+        else:
+            return handle()
+        return None
+
+    def _run_postponed(self) -> None:
+        handlers, self._postponed = self._postponed, ()
+        with ExitStack() as on_error:
+            on_error.callback(self.reject, requeue=True)  # The task would keep its slot.
+            for handle in handlers:
+                handle()
+            on_error.pop_all()
+
+    def _announce_revoked(self, reason: str, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
+        return self._after_key(partial(self._end_as_revoked, reason, *values, **options))
+
+    def _end_as_revoked(self, reason: str, *values: Any, **options: Any) -> Any:
+        with self._explaining_ack(f"{given_up.REVOKED_TEXT}{reason}"):
+            return self._inherited._announce_revoked(reason, *values, **options)
+
+    def on_timeout(self, soft: bool, timeout: float) -> Any:
+        if soft:
+            return self._inherited.on_timeout(soft, timeout)
+        return self._after_key(partial(self._end_as_overdue, timeout))
+
+    def _end_as_overdue(self, timeout: float) -> Any:
+        handling = self._explaining_ack if deletes_failures(self.task, "acks_on_timeout") else self._holding_ack
+        with handling(describe_error(TimeLimitExceeded(timeout))):
+            return self._inherited.on_timeout(False, timeout)
+
+    def on_failure(self, exc_info: Any, *values: Any, **options: Any) -> Any:
+        error = exc_info.exception
+        error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        handle = partial(self._end_as_failed, error, exc_info, *values, **options)
+        is_stored = options.get("return_ok") and not isinstance(error, Reject)  # The task itself has raised it.
+        return self._after_key(handle, stores_result=not is_stored and self._is_final(error))
+
+    def _is_final(self, error: BaseException) -> bool:
+        """Return whether a task has ended for good, and has left its result to this process."""
+        if not self._job_queue or state.should_terminate or self not in state.active_requests:
+            return False  # A cancelled task is no longer active, and runs again.
+        if isinstance(error, Reject):
+            requeues = error.requeue
+        elif isinstance(error, _LOST) and not getattr(self.task, "retry_on_worker_lost", False):
+            requeues = self.task.reject_on_worker_lost
+        else:
+            return isinstance(error, TimeLimitExceeded)
+        return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
+
+    def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
+        is_from_backend = ", in mark_as_done\n" in chain_of(exc_info)  # It could not store a success.
+        has_succeeded = is_from_backend and not options.get("return_ok")
+        throws = (not has_succeeded and self.task.throws) or ()  # Celery also takes one class, or None.
+        expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
+        if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
+            text = "" if isinstance(error, Ignore | Retry) else _describe_failure(error, exc_info)
+            with self._explaining_ack(text):
+                return self._inherited.on_failure(exc_info, *values, **options)
+        setting = "acks_on_timeout" if isinstance(error, TimeLimitExceeded) else "acks_on_failure"
+        with self._holding_ack(_describe_failure(error, exc_info)):
+            if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
+                self.reject(requeue=False)
+            if isinstance(error, Reject) and self._ends_without_result(error):
+                self.is_unstored = not given_up.fail_request(self, error, exc_info)
+            if isinstance(error, _LOST):
+                has_failed = self._on_process_lost(exc_info, *values, **options)
+            else:
+                self._inherited.on_failure(exc_info, *values, **options)
+                has_failed = True
+            if self.is_unstored and is_from_backend:
+                self._error_text = given_up.SUCCEEDED_TEXT
+            if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
+                self._send_ack(self._error_text if has_failed else "")
+        return None
+
+    def _ends_without_result(self, error: Reject) -> bool:
+        """Return whether a `Reject` makes this task a dead letter, and Celery stores nothing."""
+        if self.acknowledged or not self._job_queue:
+            return False
+        if error.requeue:
+            return bool(self._job_consumer.link.is_last_attempt(self.message))
+        return VERSION[:2] < (5, 7) and given_up.stays_pending(self, self._job_queue)
+
+    def _on_process_lost(self, *values: Any, **options: Any) -> bool:
+        """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""
+        link, failed = self._job_consumer.link, set[str]()
+
+        def on_task_failure(task_id: str, **_: Any) -> None:
+            failed.add(task_id)
+
+        with ExitStack() as stack:
+            # A temporary queue has no attempt limit, so a requeue could repeat forever.
+            if link is not None and (not self._job_queue or link.is_last_attempt(self.message)):
+                # Celery then stores the failure, and calls the error callbacks.
+                stack.enter_context(patches.REJECT_ON_WORKER_LOST.applied(self.task, False))
+            signals.task_failure.connect(on_task_failure, weak=False)
+            stack.callback(signals.task_failure.disconnect, on_task_failure)
+            self._inherited.on_failure(*values, **options)
+        if self._is_ack_due and self.id not in failed and self._inherited.chord:  # No later run will count this part.
+            self.is_unstored = given_up.pass_on_success(self.task.app, self.message) is None
+        return self.id in failed
+
+    @contextmanager
+    def _holding_ack(self, error_text: str) -> Iterator[None]:
+        """Hold back Celery's ack, and reject the message in its place at the end, unless the block has acked it."""
+        self._error_text = error_text
+        try:
+            yield
+        finally:
+            if self._is_ack_due:
+                self.reject(requeue=False)
+            self._error_text, self._is_ack_due = "", False
+
+    @contextmanager
+    def _explaining_ack(self, error_text: str) -> Iterator[None]:
+        """Send an error text with Celery's ack, so that the job history does not show the task as done."""
+        self._ack_error = error_text
+        try:
+            yield
+        finally:
+            self._ack_error = ""
+
+    def acknowledge(self) -> None:
+        if self._error_text:
+            self._is_ack_due = True
+        else:
+            self._send_ack(self._ack_error)
+
+    def _send_ack(self, error_text: str) -> None:
+        if self.is_unstored and self._job_queue:  # Only a dead letter can be an orphan.
+            self._send_reject(error_text, requeue=False)
+            return
+        if error_text and self._job_queue and not self.acknowledged:
+            self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text, self._ending)
+        self._inherited.acknowledge()
+
+    @property
+    def _ending(self) -> Ending:
+        ending = Ending.USUAL if self.time_start else Ending.UNSTARTED
+        return ending | Ending.UNSTORED if self.is_unstored else ending
+
+    def send_event(self, type: str, **fields: Any) -> Any:  # noqa: A002 - Celery's name
+        if type == "task-rejected" and self._is_ack_due:  # It stands for an ack, and a monitor has counted the failure.
+            return None
+        return self._inherited.send_event(type, **fields)
+
+    def reject(self, requeue: bool = False) -> None:
+        self._send_reject(self._error_text, requeue=requeue and not (self.is_unstored and self._job_queue))
+
+    def _send_reject(self, error_text: str, *, requeue: bool) -> None:
+        if (error_text or self.is_unstored) and not self.acknowledged:
+            self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, error_text, self._ending)
+        self._inherited.reject(requeue=requeue)
+
+
+def _describe_failure(error: BaseException, exc_info: Any) -> str:
+    frames, chain = exc_info.tb, chain_of(exc_info)
+    if isinstance(error, Reject) and isinstance(error.reason, BaseException):
+        error, chain = error.reason, ""
+        if [frame.f_code.co_name for frame, _ in traceback.walk_tb(frames)][-1:] == ["retry"]:
+            error = RuntimeError(f"the task's retry could not be sent: {error!r}")
+    return describe_error(error.restore() if isinstance(error, UnpickleableExceptionWrapper) else error, frames, chain)

@@ -1,0 +1,61 @@
+"""Frees a task's unique key before its result is stored, because whoever reads that may send the task again at once.
+
+The ack would be too late: it follows the result and the task's hooks, often from another process.
+"""
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from celery import states
+from celery.backends.base import DisabledBackend
+from kombu.exceptions import KombuError
+
+from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.celery.application.workers.broker_calls import call_broker
+from sybline.celery.mixins import Extension
+
+_PROPERTY: Final = "sybline_key"  # The queue and the key. Unlike a header, a retry does not copy it.
+log = logging.getLogger(__name__)
+
+
+def note_key(request: Any, queue: str) -> None:
+    """Pass the key that a received task holds to the process that runs it."""
+    headers, fields = request.message.headers, request.request_dict
+    if UNIQUE_EXPIRES_HEADER in headers and request.expires and request.expires < request.app.now():
+        return  # A later call may have the key by now.
+    key, until = headers.get(UNIQUE_KEY_HEADER), headers.get(UNIQUE_UNTIL_HEADER, "ack")
+    if key and until == "ack" and not isinstance(request.task.backend, DisabledBackend):
+        fields["properties"] = {**fields["properties"], _PROPERTY: (queue, str(key))}
+
+
+def has_key(request: Any) -> bool:
+    """Return whether a running task has a key to free."""
+    return _PROPERTY in (request.properties or ())
+
+
+def take_freeing(request: Any) -> Callable[[], None] | None:
+    """Return the call that frees a received task's key, if it has one. The backend then leaves that to the caller."""
+    held = (request.request_dict.get("properties") or {}).pop(_PROPERTY, None)
+    return None if held is None else partial(_free, request.app, *held)
+
+
+class KeyFreeing(Extension):
+    """A mixin for a result backend."""
+
+    app: Any
+
+    def store_result(self, task_id: str, result: Any, state: str, *values: Any, **options: Any) -> Any:
+        request: Any = options.get("request")
+        properties = getattr(request, "properties", None) or {}
+        if state in states.READY_STATES and _PROPERTY in properties and request.id == task_id:
+            _free(self.app, *properties.pop(_PROPERTY))
+        return self._inherited.store_result(task_id, result, state, *values, **options)
+
+
+def _free(app: Any, queue: str, key: str) -> None:
+    try:
+        call_broker(app, lambda link, connection: link.free_key(connection.default_channel, queue, key))
+    except KombuError as error:
+        log.warning("The unique key %s stays taken until its task is acked: %s", key, error)

@@ -1,0 +1,297 @@
+"""Resumes the leases of a worker's lost AMQP connections, on a connection and in a thread of its own (ADR-0071).
+
+The framework reconnects when it likes, which may be after its running task or after a long backoff.
+"""
+
+import logging
+import math
+import secrets
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from itertools import count, cycle
+from time import monotonic
+from typing import Any, Final, NamedTuple, Protocol
+
+from sybline import limits
+from sybline.amqp_codec import extensions
+from sybline.client.amqp_workers.failover import Send, SendTimeoutError
+from sybline.client.amqp_workers.leases import LeaseChannel, Verdict, WorkerLeases
+from sybline.jobs.endings import flags_of
+from sybline.util.durations import read_seconds
+
+SILENCE_S: Final = 5.0  # The leases of a hung member have at least 11 s left, and a proxy may lead to it again.
+_SILENCE_S_MIN: Final = 3.0  # A member sends a heartbeat every two seconds.
+_SILENCE_S_SAFE: Final = 8.0
+_CONNECTS_S: Final = (1.5, 1.5, 1.5, 4.0)  # The timeouts of successive logins.
+_CALL_S: Final = 10.0
+_PAUSE_S: Final = 0.5
+_POLL_S: Final = 1.0
+_VERDICTS_AT_ONCE: Final = 1_000  # The tags to release must fit into a frame.
+_REFUSALS_MAX: Final = 30  # In a row. During an upgrade, a proxy may lead to an older member.
+_HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
+_EXIT_S: Final = 15.0  # An exiting worker waits until its members are silent this long. By then leases have expired.
+_RECENT_S: Final = 60.0  # It does not wait for acks that are older.
+_EXIT_CONNECTS: Final = 3  # Nor after so many connects in a row have failed without a timeout: its members are gone.
+_current: Final[ContextVar["Resumer | None"]] = ContextVar("resumer", default=None)
+log = logging.getLogger(__name__)
+
+
+class ResumeOptions(NamedTuple):
+    """The options of `setup` and `SyblineBroker`."""
+
+    silence_s: float | None = None
+    grace_s: float = 0.0
+
+
+def read_resume_options(silence_timeout: object, resume_grace: object) -> ResumeOptions:
+    """Return the options, or raise ValueError."""
+    silence_s, grace_s = None, 0.0
+    if silence_timeout is not None:
+        silence_s = read_seconds("silence_timeout", silence_timeout, _SILENCE_S_MIN, math.inf)
+    if resume_grace is not None:
+        grace_s = read_seconds("resume_grace", resume_grace, 0, limits.RESUME_GRACE_S_MAX)
+    return ResumeOptions(silence_s, grace_s)
+
+
+def new_client_properties() -> dict[str, object]:
+    """Return what a new connection tells its member. Within `Resumer.connecting`, that includes its worker."""
+    resumer = _current.get()
+    identity = {} if resumer is None else {extensions.RESUME_CAPABILITY: resumer.identify_connection()}
+    return {extensions.PING_CAPABILITY: True, extensions.NOTICES_PROPERTY: True, **identity}
+
+
+def note_refused_login() -> None:
+    """Give up a resuming connection that has no jobs, because it may be the last that the limits allow."""
+    if (resumer := _current.get()) is not None:
+        resumer.on_refused_login()
+
+
+class RefusedError(Exception):
+    """A member is too old to resume, or has rejected the login or a method."""
+
+
+class ResumingConnection(Protocol):
+    """A connection of the framework's AMQP library with one channel, whose waits obey the `current_send`.
+
+    Its methods raise RefusedError, or OSError or SendTimeoutError if the connection is lost.
+    """
+
+    channel: LeaseChannel
+
+    def declare(self, queue: str, arguments: dict[str, Any]) -> int:
+        """Declare a queue passively, and return its number of messages."""
+
+    def get(self, queue: str) -> tuple[int, str] | None:
+        """Return the tag and the receipt of the next message."""
+
+    def settle(self, tag: int, verdict: Verdict) -> None:
+        """Send an ack, a requeue or a reject."""
+
+    def close(self) -> None:
+        """Close it cleanly."""
+
+    def abandon(self) -> None:
+        """Free it without ending its socket."""
+
+
+class Resumer:
+    """The identity and the leases of one worker process. Its thread runs only after a connection was lost."""
+
+    def __init__(
+        self, options: ResumeOptions, connect: Callable[[], ResumingConnection], *, has_queues: bool = True
+    ) -> None:
+        """With `has_queues`, the framework declares exclusive queues, which are kept until it has reconnected."""
+        self._has_queues = has_queues
+        self.options, self.leases, self._connect = options, WorkerLeases(), connect
+        self._secret, self._numbers = secrets.token_hex(16), count()
+        self._lock, self._wake = threading.Lock(), threading.Event()
+        self._thread: threading.Thread | None = None
+        self._lost: list[LeaseChannel] = []  # Those that are not taken over yet.
+        self._verdicts: deque[tuple[LeaseChannel, int, Verdict, str]] = deque()  # For the thread to send.
+        self._too_late: set[str] = set()  # The messages that were logged as such.
+        self._needed_until_s = 0.0  # The thread keeps the exclusive queues until the framework has reconnected.
+        self._heard_at_s = -math.inf  # The last response, refused connect, or frame of a lost connection.
+        self._refusals = self._failed_connects = 0
+        self._is_closing = self._has_exited = False
+        if self.silence_s > _SILENCE_S_SAFE:
+            log.warning("silence_timeout is over %g s, so a job can start again if its member hangs", _SILENCE_S_SAFE)
+
+    # --- for the framework's connections ---
+    @contextmanager
+    def connecting(self) -> Iterator[None]:
+        """Have the connections that a block opens belong to this worker."""
+        token = _current.set(self)
+        try:
+            yield
+        finally:
+            _current.reset(token)
+
+    def identify_connection(self) -> dict[str, object]:
+        return {"worker": self._secret, "connection": next(self._numbers)}
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """Those of RESUME_QUEUE with which a channel becomes resumable."""
+        return {"grace": round(self.options.grace_s * 1000)}
+
+    @property
+    def silence_s(self) -> float:
+        """The time after which a connection with such a channel leaves a silent member."""
+        return self.options.silence_s or SILENCE_S
+
+    def on_reconnect(self, *, is_resumable: bool) -> None:
+        """Note that the framework has a connection again."""
+        if self.options.grace_s and not is_resumable:
+            log.warning("resume_grace has no effect, because this worker does not resume over AMQP at this member")
+        self._needed_until_s = monotonic() + _HAND_BACK_S
+
+    def on_refused_login(self) -> None:
+        self._needed_until_s = 0.0
+
+    def lose(self, channel: LeaseChannel, silent_s: float = 0.0) -> None:
+        """Have the leases of a channel taken over, and then end its connection. This is idempotent."""
+        with self._lock:
+            if not self.leases.lose(channel):
+                return
+            if self._has_exited:
+                channel.close_socket()
+                return
+            self._lost.append(channel)
+            self._needed_until_s = math.inf
+            self._heard_at_s = max(self._heard_at_s, monotonic() - silent_s)
+            if self._thread is None:
+                self._thread = threading.Thread(target=self._run, name="sybline resume", daemon=True)
+                self._thread.start()
+        self._wake.set()
+
+    def finish(self, channel: LeaseChannel) -> None:
+        """Forget a channel whose verdicts are committed, and whose connection has closed."""
+        if self.leases.lose(channel):
+            channel.close_socket()
+
+    def close(self) -> None:
+        """Send the last verdicts before the process exits. The member requeues the other messages."""
+        self._is_closing, thread = True, self._thread
+        self._wake.set()
+        if thread is not None:
+            is_needed = monotonic() - self.leases.settled_at_s < _RECENT_S
+            tried_s = monotonic() - self._heard_at_s
+            thread.join(max(_POLL_S, _EXIT_S - tried_s) if is_needed else _POLL_S)
+            if is_needed and (thread.is_alive() or self._has_exited):
+                log.warning("No member has confirmed the last acks of this worker, so those jobs may run again")
+        with self._lock:
+            self._has_exited = True
+
+    # --- the thread ---
+    def _run(self) -> None:
+        for connect_s in cycle(_CONNECTS_S):
+            send = Send(2 * connect_s)  # One member gets half of a send's time.
+            self._failed_connects += 1
+            try:
+                with self.connecting(), send:
+                    connection = self._connect()
+                self._failed_connects = 0
+                self._serve(connection)
+            except (OSError, SendTimeoutError) as error:
+                self._refusals = 0
+                log.debug("No member could resume the jobs of this worker yet: %r", error)
+            except Exception as error:  # noqa: BLE001 - not even an application's hook may end resuming for good
+                self._on_refusal(error)
+            if send.connect_timeouts:  # A login waits for an election.
+                self._failed_connects = 0
+            elif self._failed_connects:  # The members are down, so an election is still to come.
+                self._heard_at_s = monotonic()
+            with self._lock:
+                self._has_exited |= self._is_closing and self._failed_connects >= _EXIT_CONNECTS
+                if self._has_exited or not self._lost:
+                    self._thread = None
+                    break
+            self._wake.clear()
+            self._wake.wait(_PAUSE_S)
+        if self._has_exited:
+            self._forget(list(self._lost))
+
+    def _on_refusal(self, error: Exception) -> None:
+        self._refusals += 1
+        if self._refusals >= _REFUSALS_MAX:
+            log.warning("This worker cannot resume its jobs: %s", error, exc_info=not isinstance(error, RefusedError))
+            self._needed_until_s = self._refusals = 0
+            self._forget(list(self._lost))
+
+    def _serve(self, connection: ResumingConnection) -> None:
+        """Take over lost channels and send verdicts, until nothing needs this connection."""
+        own = connection.channel
+        try:
+            while True:
+                self._wake.clear()
+                is_last = self._is_closing or not self._is_needed(own)
+                self._exchange(connection)
+                if is_last and not self._verdicts:
+                    break
+                self._wake.wait(_POLL_S)
+            with Send(_CALL_S):
+                connection.close()
+            self.finish(own)
+        finally:
+            if self.leases.lose(own):  # It has failed.
+                with self._lock:
+                    self._lost.append(own)
+                connection.abandon()
+
+    def _is_needed(self, own: LeaseChannel) -> bool:
+        has_leases = any(each.is_on(own) for each in self.leases.list_open())
+        return bool(has_leases or self._lost or (self._has_queues and monotonic() < self._needed_until_s))
+
+    def _exchange(self, connection: ResumingConnection) -> None:
+        released, lost = self._send_verdicts(connection), list(self._lost)
+        arguments = self.arguments | {"release": released, "connections": [each.number for each in lost]}
+        with Send(_CALL_S):  # Its response also confirms the verdicts.
+            resumed = connection.declare(extensions.RESUME_QUEUE, arguments)
+        for _ in range(resumed):
+            with Send(_CALL_S):
+                delivery = connection.get(extensions.RESUME_QUEUE)
+            if delivery is not None:
+                settle = partial(self._queue_verdict, connection.channel, delivery[0])
+                self.leases.receive(connection.channel, delivery[1], settle, is_resumed=True)
+        self._refusals, self._heard_at_s = 0, monotonic()
+        if resumed:
+            log.info("This worker has resumed %d unacked jobs on a new connection", resumed)
+        if lost:
+            self._forget(lost)
+
+    def _queue_verdict(self, channel: LeaseChannel, tag: int, verdict: Verdict, error: str) -> None:
+        self._verdicts.append((channel, tag, verdict, error))
+        self._wake.set()
+
+    def _send_verdicts(self, connection: ResumingConnection) -> list[int]:
+        """Send the acks and rejects, and return the tags to release."""
+        released = []
+        for _ in range(min(len(self._verdicts), _VERDICTS_AT_ONCE)):
+            channel, tag, verdict, error = self._verdicts.popleft()
+            if channel.is_lost:  # It is sent again when its message has a new tag.
+                continue
+            if verdict == "release":
+                released.append(tag)
+                continue
+            with Send(_CALL_S):
+                if error:
+                    connection.declare(extensions.ERROR_QUEUE, extensions.error_arguments(tag, error, *flags_of(error)))
+                connection.settle(tag, verdict)
+        if self._verdicts:
+            self._wake.set()
+        return released
+
+    def _forget(self, lost: list[LeaseChannel]) -> None:
+        """End the connections that have no leases any more, and log the jobs that have lost theirs."""
+        with self._lock:
+            self._lost = [each for each in self._lost if each not in lost]
+        for each in lost:
+            each.close_socket()
+        if not self._lost:
+            before, self._too_late = self._too_late, self.leases.list_stranded()
+            if jobs := len(self._too_late - before):
+                log.warning("This worker has reconnected too late for %d jobs, which may also run on another one", jobs)

@@ -1,0 +1,1 @@
+"""gRPC connections to a cluster: addresses, channels, logins, and failover between members."""

@@ -1,0 +1,1 @@
+"""Lists, counts and changes the jobs of a queue, for the clients, the command line and the console."""

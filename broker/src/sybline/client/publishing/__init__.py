@@ -1,0 +1,1 @@
+"""Publishing over gRPC: options, frames, and the stream that confirms them."""
