@@ -95,12 +95,12 @@ class StreamLoad:
                 try:
                     await broker.publish(queue, self._body(tag))
                     outcome = OK
-                except sybline.NotStored as error:
+                except sybline.PublishError as error:
                     self._note(error)
                     outcome = FAILED
-                except sybline.Unavailable as error:
+                except sybline.UnavailableError as error:
                     self._note(error)
-                    copies += not error.may_retry
+                    copies += not error.retryable
             self._add(Publish(tag, queue, name, start, time.monotonic(), outcome, copies))
             await asyncio.sleep(self.load.settings.publish_every_s)
 

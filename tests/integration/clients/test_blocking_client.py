@@ -49,10 +49,10 @@ async def test_blocking_publisher_raises_errors_on_close(broker: sybline.Blockin
     with broker.publisher() as publisher:
         for _ in range(500):
             publisher.send("sent-by-block", b"x")
-    with pytest.raises(sybline.NotStored, match="nowhere"), broker.publisher() as publisher:
+    with pytest.raises(sybline.PublishError, match="nowhere"), broker.publisher() as publisher:
         publisher.send("nowhere", b"x")
     broker.publish_many("sent-by-block", [b"x", b"y"])
-    with pytest.raises(sybline.NotAllStored, match="2 of 2 messages were not confirmed"):
+    with pytest.raises(sybline.BatchPublishError, match="2 of 2 messages were not confirmed"):
         broker.publish_many("nowhere", [b"x", b"y"])
 
 

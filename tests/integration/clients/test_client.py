@@ -67,12 +67,12 @@ async def _is(condition: bool) -> bool:
 
 
 async def test_wrong_password_and_unknown_routing_key_fail_without_retries(cluster: Cluster) -> None:
-    with pytest.raises(sybline.LoginRefused, match="invalid login details"):
+    with pytest.raises(sybline.AccessError, match="invalid login details"):
         await sybline.connect(cluster.addresses[0], username=ADMIN, password="wrong").__aenter__()
     async with connect(cluster) as broker:
-        with pytest.raises(sybline.NotStored, match="routing key does not exist: 'nowhere'") as refused:
+        with pytest.raises(sybline.PublishError, match="routing key does not exist: 'nowhere'") as refused:
             await broker.publish("nowhere", b"x")
-        assert (refused.value.reason, refused.value.may_retry) == ("KEY_NOT_FOUND", False)
+        assert (refused.value.reason, refused.value.retryable) == ("KEY_NOT_FOUND", False)
 
 
 async def test_pipelined_publisher_raises_errors_on_close(cluster: Cluster) -> None:
@@ -81,7 +81,7 @@ async def test_pipelined_publisher_raises_errors_on_close(cluster: Cluster) -> N
         async with broker.publisher() as publisher:
             for number in range(3_000):
                 await publisher.send("sent", b"x" * (1 + number % 50))
-        with pytest.raises(sybline.NotStored, match="nowhere"):
+        with pytest.raises(sybline.PublishError, match="nowhere"):
             async with broker.publisher() as publisher:
                 await publisher.send("nowhere", b"x")
         async with broker.consume("sent", prefetch=1_000) as messages:

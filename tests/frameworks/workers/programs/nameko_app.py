@@ -28,13 +28,13 @@ class Orders:
 
     @rpc
     def check(self, job: str) -> str:
-        return self.prices.look_up(job)
+        return self.prices.queue_info(job)
 
     @event_handler("shop", "job")
     def run(self, job: str) -> None:
         jobs.record("start", job)
         jobs.work(job)
-        assert self.prices.look_up(job) == self.orders.check(job) == job
+        assert self.prices.queue_info(job) == self.orders.check(job) == job
         jobs.record("end", job)
 
 

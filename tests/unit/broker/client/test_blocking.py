@@ -77,7 +77,7 @@ def test_ctrl_c_at_any_line_leaks_no_coroutine_or_thread(
                 broker.create_queue("q")
                 broker.publish("q", b"x")
                 interrupted = is_interrupted(lambda: call(broker), at)
-        except sybline.Closed as error:
+        except sybline.ClosedError as error:
             if not (interrupted and str(error).endswith(UNCONFIRMED)):
                 raise
         gc.collect()  # pytest turns a warning of a coroutine into an error
@@ -96,5 +96,5 @@ def test_closing_the_client_raises_closed_in_a_thread_blocked_on_a_call() -> Non
     with ThreadPoolExecutor(1) as threads, sybline.testing.broker().blocking() as broker:
         waiting = threads.submit(broker._loop.run, asyncio.sleep, 3600)
         broker.close()
-        with pytest.raises(sybline.Closed, match="the broker is closed"):
+        with pytest.raises(sybline.ClosedError, match="the broker is closed"):
             waiting.result(WAIT_S)

@@ -30,7 +30,7 @@ async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(ap
         await broker.create_queue("q")
         outcomes = await asyncio.gather(*(broker.publish("q", body) for body in bodies))
         assert outcomes == [None] * 4
-        with pytest.raises(sybline.NotStored, match="'nowhere'"):
+        with pytest.raises(sybline.PublishError, match="'nowhere'"):
             await broker.publish("nowhere", b"x")
         async with broker.consume("q") as messages:
             came = []
@@ -40,7 +40,7 @@ async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(ap
                 came.append(message.body)
     assert sorted(came) == sorted(bodies)
     assert total(api) == 0
-    with pytest.raises(sybline.LoginRefused) as refused:
+    with pytest.raises(sybline.AccessError) as refused:
         async with connect(api.address, password="wrong"):
             pass
     assert refused.value.reason == "INVALID_LOGIN"

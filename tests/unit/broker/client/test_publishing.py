@@ -43,8 +43,8 @@ async def test_largest_message_does_not_fail_its_batch(api: Api, broker: sybline
     [
         ("q", "text", TypeError),
         (b"q", b"x", TypeError),
-        ("\ud800", b"x", sybline.NotStored),
-        ("k" * 256, b"x", sybline.NotStored),
+        ("\ud800", b"x", sybline.PublishError),
+        ("k" * 256, b"x", sybline.PublishError),
     ],
 )
 async def test_invalid_message_does_not_fail_other_publishes(
@@ -92,11 +92,11 @@ async def test_messages_with_varying_keys_sizes_and_headers_arrive_intact_and_in
         ({"a": 1}, TypeError),
         ({1: "a"}, TypeError),
         (["a"], TypeError),
-        ({"": "a"}, sybline.NotStored),
-        ({"n" * 256: "a"}, sybline.NotStored),
-        ({"a": "\ud800"}, sybline.NotStored),
-        ({"a": "x" * 65_536}, sybline.NotStored),
-        (dict.fromkeys(map(str, range(101)), ""), sybline.NotStored),
+        ({"": "a"}, sybline.PublishError),
+        ({"n" * 256: "a"}, sybline.PublishError),
+        ({"a": "\ud800"}, sybline.PublishError),
+        ({"a": "x" * 65_536}, sybline.PublishError),
+        (dict.fromkeys(map(str, range(101)), ""), sybline.PublishError),
     ],
 )
 async def test_invalid_or_oversized_headers_fail_only_their_own_message(
@@ -170,8 +170,8 @@ async def test_closing_the_client_raises_closed_error_in_publishing_tasks(api: A
     await wait_for(lambda: total(api) > 10, what="messages are stored", deadline_s=WAIT_S)
     await broker.close()
     outcomes = await asyncio.gather(*tasks, return_exceptions=True)
-    assert all(isinstance(outcome, sybline.Closed) for outcome in outcomes)
-    with pytest.raises(sybline.Closed):
+    assert all(isinstance(outcome, sybline.ClosedError) for outcome in outcomes)
+    with pytest.raises(sybline.ClosedError):
         await broker.create_queue("another")
 
 
@@ -181,7 +181,7 @@ async def test_callers_get_an_error_when_the_sender_task_dies(api: Api, broker: 
     await wait_for(lambda: broker._publisher._sent, what="it is sent", deadline_s=WAIT_S)
     assert broker._publisher._task is not None
     broker._publisher._task.cancel()
-    with pytest.raises(sybline.Closed, match="whether the message is stored is unknown"):
+    with pytest.raises(sybline.ClosedError, match="whether the message is stored is unknown"):
         await publishing
     api.log.released.set()
     await broker.publish("q", b"x")
@@ -200,10 +200,10 @@ async def test_publish_with_unknown_outcome_is_not_retryable(api: Api) -> None:
         broker._connection.login.metadata = None
         broker._connection.login.access = replace(broker._access, password="wrong", untrimmed_password="")
         await other.drain(0.0)
-        with pytest.raises(sybline.Unavailable, match="whether the message is stored is unknown") as error:
+        with pytest.raises(sybline.UnavailableError, match="whether the message is stored is unknown") as error:
             await publishing
-        assert not error.value.may_retry
-        with pytest.raises(sybline.LoginRefused):
+        assert not error.value.retryable
+        with pytest.raises(sybline.AccessError):
             await broker.publish("q", b"y")
 
 
@@ -217,7 +217,7 @@ async def test_use_from_another_event_loop_raises_instead_of_hanging(broker: syb
 async def test_client_with_a_wrong_password_attempts_one_login_per_publish(api: Api) -> None:
     broker = sybline.connect(api.address, username=ADMIN, password="wrong", patience_s=WAIT_S)
     for _ in range(2):
-        with pytest.raises(sybline.LoginRefused):
+        with pytest.raises(sybline.AccessError):
             await broker.publish("q", b"x")
         assert not broker._publisher._may_send.is_set()  # otherwise it logs in again at once
     await broker.close()
@@ -239,14 +239,14 @@ async def test_queue_count_limit_error_is_raised_without_retrying(
     monkeypatch.setattr(limits, "QUEUES_MAX", 1)
     with pytest.raises(sybline.BrokerError, match="number of queues has reached the limit of 1") as told:
         await asyncio.wait_for(broker.create_queue("one more"), WAIT_S / 2)
-    assert (told.value.reason, told.value.may_retry) == ("LIMIT", False)
+    assert (told.value.reason, told.value.retryable) == ("LIMIT", False)
 
 
 async def test_publish_many_confirms_all_or_reports_the_failed_messages(api: Api, broker: sybline.Broker) -> None:
     await broker.publish_many("q", (b"%d" % number for number in range(3_000)))
     assert total(api) == 3_000
     await broker.create_queue("small", size=2)
-    with pytest.raises(sybline.NotAllStored, match="2 of 4 messages were not confirmed, the first at index 1") as told:
+    with pytest.raises(sybline.BatchPublishError, match="2 of 4 messages were not confirmed, the first at index 1") as told:
         await broker.publish_many("small", [b"a", bytes(limits.BODY_BYTES_MAX + 1), b"c", b"d"])
     assert {place: error.reason for place, error in told.value.errors.items()} == {
         1: "INVALID_ARGUMENT",

@@ -36,7 +36,7 @@ async def test_in_memory_broker_rejects_overflow_unroutable_keys_and_conflicting
         await broker.publish("orders", b"1", {"type": "new"})
         await broker.publish("orders", b"2")
         for key, reason in (("orders", "QUEUE_FULL"), ("nowhere", "KEY_NOT_FOUND")):
-            with pytest.raises(sybline.NotStored) as refused:
+            with pytest.raises(sybline.PublishError) as refused:
                 await broker.publish(key, b"3")
             assert refused.value.reason == reason
         with pytest.raises(sybline.BrokerError, match="max_messages 2"):
@@ -52,12 +52,12 @@ async def test_in_memory_broker_rejects_overflow_unroutable_keys_and_conflicting
 async def test_in_memory_brokers_are_isolated_and_close_their_consumers() -> None:
     async with asyncio.timeout(WAIT_S), sybline.testing.broker() as one, sybline.testing.broker() as other:
         await one.create_queue("orders")
-        with pytest.raises(sybline.NotStored):
+        with pytest.raises(sybline.PublishError):
             await other.publish("orders", b"x")
         waiting = asyncio.create_task(anext(one.consume("orders")))
         await asyncio.sleep(0)
         await one.close()
-        with pytest.raises((StopAsyncIteration, sybline.Closed)):
+        with pytest.raises((StopAsyncIteration, sybline.ClosedError)):
             await waiting
 
 
