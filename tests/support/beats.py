@@ -24,10 +24,8 @@ class Beats(ExitStack):
         self.cluster, self._directory = cluster, directory
         self.seen = defaultdict(dict)  # By schedule and message id: the due time and the time of receipt, in seconds.
 
-    def start(self, *arguments, scheme="amqp", python=sys.executable, **environment):
+    def start(self, *arguments, python=sys.executable, **environment):
         url = ";".join(map(self.cluster.amqp_url, self.cluster.members))
-        if scheme == "sybline":
-            url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(self.cluster.addresses)}"
         command = [
             python,
             *(arguments or ("-m", "celery", "--quiet", "-A", "shop", "beat", "--loglevel", "warning")),

@@ -19,9 +19,8 @@ def new_app(url: str = "memory://", **settings: Any) -> Any:
     return app
 
 
-def url_of(amqp: Amqp, scheme: str = "amqp") -> str:
-    address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
-    return f"{scheme}://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}"
+def url_of(amqp: Amqp) -> str:
+    return f"amqp://{ADMIN}:{quote(ADMIN_PASSWORD)}@127.0.0.1:{amqp.server.port}"
 
 
 def take_headers(app: Any) -> Any:

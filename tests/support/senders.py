@@ -14,15 +14,13 @@ from urllib.parse import quote
 
 import dramatiq
 
-from sybline.addresses import host_and_port
 from sybline.dramatiq import SyblineBroker
-from sybline.state_machine import versions
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import connected_app
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.python_client import connect
 
-KINDS = ("amqp", "sybline", "dramatiq")
+KINDS = ("amqp", "dramatiq")
 QUEUE = "celery"
 
 
@@ -93,11 +91,7 @@ def _sender(kind: str, addresses: list[str], unique: bool, options: dict[str, An
         finally:
             broker.close()
         return
-    url = url if kind == "amqp" else f"sybline://{login}@{','.join(addresses)}"
-    with (
-        patch("sybline.client.connections.members.random", randrange=lambda _: 0),
-        connected_app(url, backend="cache+memory://", broker_transport_options=options) as app,
-    ):
+    with connected_app(url, backend="cache+memory://", broker_transport_options=options) as app:
         task = app.task(_job, shared=False, unique=unique)
         yield app, task, task.delay
 
@@ -108,7 +102,6 @@ async def run_sender(
     *,
     addresses: int = 2,
     unique: bool = False,
-    version: int = versions.KNOWN,
     room: int = 0,
     **options: Any,
 ) -> None:
@@ -116,13 +109,12 @@ async def run_sender(
 
     def in_thread() -> None:
         with ExitStack() as stack:
-            port = host_and_port(amqp.api.address)[1] if kind == "sybline" else amqp.server.port
-            for each in (proxies := [Proxy(port) for _ in range(addresses)]):
+            for each in (proxies := [Proxy(amqp.server.port) for _ in range(addresses)]):
                 stack.callback(each.close)
             with _sender(kind, [each.address for each in proxies], unique, options) as parts:
                 program(Scene(amqp, proxies, *parts))
 
-    async with serving_amqp(version=version) as amqp:
+    async with serving_amqp() as amqp:
         if room:
             async with connect(amqp.api) as broker:
                 await broker.create_queue(QUEUE, max_messages=room)
