@@ -225,8 +225,9 @@ class Comparison:
                 self.seen[STATES[each.state]] += 1
             return [(each.id, "") for each in response.messages]
         is_purge = isinstance(response, pb.PurgeMatchingResponse)
-        elsewhere = await self._peek(f"{name}-dlq") if name == self.queue else {}  # It may have expired meanwhile.
-        gone = before.keys() - (await self._peek(name)).keys() - elsewhere.keys()
+        gone = before.keys() - (await self._peek(name)).keys()
+        if name == self.queue:  # A message can expire at any time, so look where it goes after where it came from.
+            gone -= (await self._peek(f"{name}-dlq")).keys()
         assert len(gone) == (response.purged if is_purge else response.moved)
         if not is_purge:
             assert gone <= (await self._peek(self.queue)).keys()
