@@ -130,18 +130,15 @@ def add_command(
     *,
     description: str = "",
     examples: str = "",
-    aliases: Sequence[str] = (),
-    allow_abbrev: bool = False,
 ) -> Any:
     """Add a command and return its parser. `description` heads the command's own help; it defaults to `text`."""
     return commands.add_parser(
         name,
-        aliases=aliases,
         help=text,
         description=description or f"{text[0].upper()}{text[1:]}.",
         epilog=examples,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        allow_abbrev=allow_abbrev,
+        allow_abbrev=False,
     )
 
 

@@ -83,14 +83,13 @@ class CommandGroup:
         self._alone = alone
         self._examples = examples
         self._in_vhost = in_vhost
-        self._commands: list[tuple[str, Sequence[str], str, str, AdminCommand]] = []
+        self._commands: list[tuple[str, str, str, AdminCommand]] = []
 
     def command(
         self,
         name: str,
         text: str,
         *arguments: AddArguments,
-        aliases: Sequence[str] = (),
         examples: str = "",
         may_watch: bool = False,
         in_vhost: bool | None = None,
@@ -102,7 +101,7 @@ class CommandGroup:
         def declare(work: Work) -> Work:
             has_vhost = self._in_vhost if in_vhost is None else in_vhost
             command = AdminCommand(work, arguments, may_watch or name == "list", has_vhost, confirm, preview)
-            self._commands.append((name, aliases, text, examples, command))
+            self._commands.append((name, text, examples, command))
             return work
 
         return declare
@@ -115,5 +114,5 @@ class CommandGroup:
         if self._alone is not None:
             parser.needs_command_first = True
             AdminCommand(self._alone, may_watch=True, in_vhost=self._in_vhost).add_arguments(parser)
-        for name, aliases, text, examples, command in self._commands:
-            command.add_arguments(add_command(actions, name, text, examples=examples, aliases=aliases))
+        for name, text, examples, command in self._commands:
+            command.add_arguments(add_command(actions, name, text, examples=examples))

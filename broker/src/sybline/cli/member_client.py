@@ -14,11 +14,12 @@ from sybline.cli.arguments import print_diagnostics
 from sybline.cli.signals import run_shielded
 from sybline.client.connections.access import Access
 from sybline.client.connections.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
-from sybline.client.errors import MEMBER_TOO_OLD_TEXT, classify, read_reason
-from sybline.client.retries import retry_while
+from sybline.client.connections.floor import check_floor
+from sybline.client.errors import MEMBER_TOO_OLD_TEXT, BrokerError, classify, read_reason
+from sybline.client.retries import MEMBERS_TOO_OLD, retry_while
 from sybline.console.managed import ManagedObjects
 from sybline.util.text import escape_controls
-from sybline.v1 import accounts_pb2, mq_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2
 
 CALL_S: Final = 30.0  # timeout of one call, unless the command's deadline comes first
 PAUSE_S: Final = 0.3  # between two polls
@@ -44,10 +45,6 @@ class SessionEnded(CommandFailed):
     """The session of the given token has expired or was ended."""
 
 
-class MemberTooOld(CommandFailed):
-    """The member does not have the method that was called."""
-
-
 class CallFailed(CommandFailed):
     """A gRPC call failed. `reason` is the member's error code, and is empty if no member responded."""
 
@@ -56,7 +53,9 @@ class CallFailed(CommandFailed):
         self.failure = classify(error)
         self.reason = self.failure.reason
         text = " ".join((error.details() or "no reason given").split())
-        if self.reason == "NO_LEADER":  # the member's text is frozen for old clients, and explains little
+        if self.code is grpc.StatusCode.UNIMPLEMENTED:
+            self.reason, text = MEMBERS_TOO_OLD, MEMBER_TOO_OLD_TEXT
+        if self.reason == "NO_LEADER":  # the member's text is frozen for the original clients, and explains little
             text = _NO_LEADER
         if self.reason == "FORBIDDEN":  # by a role, or by the access list of a queue: members do not say which
             text += "; `sybline users may` says why"
@@ -193,26 +192,15 @@ class MemberClient:
                 raise
             raise CommandFailed(f"{error}; the outcome is unknown") from error
 
-    async def call_version_gated(
-        self, method: str, request: Any, *, at_most_once: bool = False, repeated_for_s: float = math.inf
-    ) -> Any:
-        """Like `call_with_retries` or `call_at_most_once`, but report UNIMPLEMENTED as a member that is too old."""
-        try:
-            if at_most_once:
-                return await self.call_at_most_once(method, request)
-            return await self.call_with_retries(method, request, repeated_for_s=repeated_for_s)
-        except CallFailed as error:
-            if error.code is not grpc.StatusCode.UNIMPLEMENTED:
-                raise
-            raise MemberTooOld(f"{MEMBER_TOO_OLD_TEXT} (MEMBERS_TOO_OLD)") from error
-
     async def log_in(self, *, needs_leader: bool) -> None:
         """Use the token, or log in with the password, on the first member that responds.
 
-        Transient errors are retried until the deadline, but a refused connection only for a few seconds.
+        Transient errors are retried until the deadline, but a refused connection only for a few seconds. The check
+        that the members are new enough needs a leader, so a command that works without one skips it.
 
         Raises:
             CallFailed: no member responds, or the login is rejected.
+            CommandFailed: the members are too old.
             SessionEnded: the token has expired.
         """
         clock = asyncio.get_running_loop().time
@@ -224,6 +212,8 @@ class MemberClient:
             except grpc.aio.AioRpcError as error:
                 raise CallFailed(self.access, self._connection.members.address, error) from None
             await self.renew_session()
+            if needs_leader:
+                await self._check_floor()
 
         def may_use_password(error: CallFailed) -> bool:
             has_password = not (self.access.token_file or self.access.is_certificate_login)
@@ -244,6 +234,13 @@ class MemberClient:
             if not may_use_password(error):
                 raise
             self._connection.login.use_basic_auth()
+
+    async def _check_floor(self) -> None:
+        listed = await self.call("ListSettings", admin_pb2.ListSettingsRequest(), vhost="")
+        try:
+            check_floor(listed)
+        except BrokerError as error:
+            raise CommandFailed(f"{error} ({error.reason})") from error
 
     async def renew_session(self) -> None:
         """Renew the session of a saved login if that is due and possible.

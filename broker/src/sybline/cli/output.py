@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.arguments import choice_kwargs, seconds
-from sybline.util.protobuf_compat import is_repeated, message_to_json
+from sybline.util.protobuf_compat import is_repeated
 from sybline.util.text import CONTROLS, escape_controls
 
 if TYPE_CHECKING:
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 OUTPUTS: Final = ("table", "json", "yaml")
 _WATCH_S: Final = 2.0
 _CLEAR: Final = "\x1b[H\x1b[2J"  # ANSI: move the cursor home and clear the screen
-_AS_GRPC: Final = "grpc"  # the format of `sybline members --json`
 
 
 class CommandResult(NamedTuple):
@@ -33,21 +32,11 @@ class CommandResult(NamedTuple):
     status: int = 0  # of the process
 
 
-def add_output_arguments(
-    parser: Any, *, may_watch: bool, has_json_flag: bool = False, outputs: Sequence[str] = OUTPUTS
-) -> None:
-    """Add --output, and optionally --watch (for read-only commands) and the legacy --json flag of release 0.1.0."""
+def add_output_arguments(parser: Any, *, may_watch: bool, outputs: Sequence[str] = OUTPUTS) -> None:
+    """Add --output, and optionally --watch (for read-only commands)."""
     parser.add_argument(
         "--output", **choice_kwargs(outputs), default=outputs[0], help="output format (default: %(default)s)"
     )
-    if has_json_flag:
-        parser.add_argument(
-            "--json",
-            dest="output",
-            action="store_const",
-            const=_AS_GRPC,
-            help="print JSON as the REST API does, with 64-bit integers as strings",
-        )
     parser.set_defaults(watch=None)
     if may_watch:
         parser.add_argument(
@@ -104,10 +93,6 @@ def format_result(shown: CommandResult, output: str, *, is_one_of_many: bool = F
     """Format a result for `--output`. In a series of results, each is delimited so that programs can split them."""
     if output == "table":
         return escape_controls(shown.text, is_multiline=True)
-    from sybline.cli.output import as_dict, as_json
-
-    if output == _AS_GRPC and not isinstance(shown.data, list | dict):
-        return as_json(shown.data)
     data = shown.data if isinstance(shown.data, list | dict) else as_dict(shown.data)
     if output != "yaml":
         text = json.dumps(data, indent=None if is_one_of_many else 2, ensure_ascii=False)
@@ -172,11 +157,6 @@ def format_body_preview(data: bytes, characters_max: int) -> str:
     text = data.decode(errors="backslashreplace")
     shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:characters_max])
     return shown if len(shown) < characters_max else shown[: characters_max - 1] + "…"
-
-
-def as_json(message: "Message") -> str:
-    """Return a message in the JSON mapping of protobuf: 64-bit numbers are strings."""
-    return json.dumps(message_to_json(message), indent=2)
 
 
 def as_dict(message: "Message") -> dict[str, Any]:

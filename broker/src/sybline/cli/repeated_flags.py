@@ -19,7 +19,6 @@ _SELECTING: Final = {
     "queues redrive": _FILTER,
     **dict.fromkeys(("jobs retry", "jobs run-now", "jobs cancel"), f"{_FILTER} --state"),
     "backup": _RETENTION,
-    "backup create": _RETENTION,
     "backup prune": _RETENTION,
     "exchanges unbind": "--queue --to-exchange --argument",
     "move": "--vhost --queue",

@@ -16,10 +16,11 @@ from typing import Final
 
 from sybline import limits
 from sybline.cli.member_client import CommandFailed
+from sybline.client.retries import backoff_s
 from sybline.util.operating_system import IS_LINUX
 
 _SPINS: Final = 50  # a reader that waits for its input takes a body within microseconds …
-_PAUSE_S_MIN, _PAUSE_S_MAX = 0.001, 0.05  # … and a slower one is checked less and less often
+_PAUSE_S = 0.001, 0.05  # … and a slower one is checked less and less often
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
@@ -75,15 +76,15 @@ class _Backoff:
 
     def __init__(self) -> None:
         self._spins = _SPINS
-        self._pause_s = _PAUSE_S_MIN
+        self._pauses = 0
 
     async def next(self) -> None:
         if self._spins:
             self._spins -= 1
             await asyncio.sleep(0)
             return
-        await asyncio.sleep(self._pause_s)
-        self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
+        await asyncio.sleep(backoff_s(self._pauses, _PAUSE_S))
+        self._pauses += 1
 
 
 def _find_unread_ioctl(mode: int) -> int | None:

@@ -2,8 +2,9 @@
 
 import asyncio
 import warnings
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from types import TracebackType
 from typing import Any, Literal, NoReturn, Self, Unpack
@@ -19,8 +20,8 @@ from sybline.client.consuming.consumer import Consumer, check_prefetch, check_pr
 from sybline.client.consuming.message import Message
 from sybline.client.consuming.stream_cursor import StreamCursor, StreamStart
 from sybline.client.consuming.subscription import ConsumerOptions, Subscription
-from sybline.client.declarations import OPTION_METHODS, build_definition, declare_queue, read_defaults, update_queue
-from sybline.client.errors import BrokerError, as_members_too_old_error
+from sybline.client.declarations import build_declaration
+from sybline.client.errors import BrokerError
 from sybline.client.exchanges import ExchangeMethods
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.job_views.filters import build_run_now_filter
@@ -35,7 +36,7 @@ from sybline.client.publishing.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
 from sybline.queue_options import QueueKeywords, QueueOptions
-from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
 
 
 class BaseBroker(ExchangeMethods, JobMethods):
@@ -47,7 +48,7 @@ class BaseBroker(ExchangeMethods, JobMethods):
         self._access = access
         self._timeout = check_timeout(timeout)
         self._open_channel = open_channel
-        self._connection = Connection(access, open_channel=open_channel, is_monitored=True)
+        self._connection = Connection(access, open_channel=open_channel, is_monitored=True, checks_cluster=True)
         self._resources = Resources(self._connection, timeout)
         self._publisher = self._resources.publisher
         finalize(self, _close_unreferenced_broker, self._resources, self._describe()).atexit = False
@@ -79,7 +80,7 @@ class BaseBroker(ExchangeMethods, JobMethods):
         Raises:
             AuthenticationError: the user name or the password is wrong.
             BrokerError: with the reason `VHOST_NOT_FOUND` if the virtual host does not exist or the user has no role in
-                it, or `MEMBERS_TOO_OLD` if the cluster has no virtual hosts.
+                it, or `MEMBERS_TOO_OLD` if the members must be upgraded before this client can use them.
         """
         try:
             await self._connection.session(self._timeout_s(timeout))
@@ -321,21 +322,32 @@ class BaseBroker(ExchangeMethods, JobMethods):
 
         Raises:
             ValueError: an option is out of range.
-            BrokerError: with the reason `QUEUE_EXISTS` if the queue exists with other options, `INVALID_ARGUMENT` if
-                options conflict, or `MEMBERS_TOO_OLD` if an option needs all members upgraded.
+            BrokerError: with the reason `QUEUE_EXISTS` if the queue exists with other options, or `INVALID_ARGUMENT`
+                if options conflict.
         """
-        requested = QueueOptions.read(options)
-        call, unset, key = self._calls_with_shared_timeout(timeout), QueueOptions.read(defaults or {}), key or name
+        requested, unset = QueueOptions.read(options), QueueOptions.read(defaults or {})
         if unset.non_limit_options():
             raise ValueError(f"defaults may contain only queue limits, not {', '.join(unset.non_limit_options())}")
-        if queue_type or arguments:
-            definition = build_definition(queue_type, arguments, requested, unset)
-            request = queues_pb2.DefineQueueRequest(
-                name=name, routing_keys=[key], definition=definition, dead_letters=dead_letters
-            )
-            await call("Queues.DefineQueue", request)
-        else:
-            await declare_queue(call, name, key, requested, unset, dead_letters=dead_letters)
+        ends_s = asyncio.get_running_loop().time() + self._timeout_s(timeout)
+        implies_one_attempt = (
+            dead_letters
+            and not (queue_type or arguments)
+            and requested.with_defaults(unset).max_attempts is None
+            and not (await self.queue_defaults(timeout=timeout)).max_attempts
+        )
+        request = build_declaration(
+            name,
+            [key or name],
+            requested,
+            dead_letters=dead_letters,
+            queue_type=queue_type,
+            arguments=arguments,
+            defaults=replace(unset, max_attempts=1) if implies_one_attempt else unset,
+        )
+        left_s = max(0.0, ends_s - asyncio.get_running_loop().time())
+        queue = (await self._call_and_log_warnings("Queues.DefineQueue", request, left_s)).queue
+        if implies_one_attempt and queue.options.max_attempts == 1:
+            log.warning("queue %s: the first failed attempt dead-letters a message; set max_attempts to choose", name)
 
     async def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
         """Change options of a queue, and keep the others. Its messages are kept, even above a new limit.
@@ -349,12 +361,13 @@ class BaseBroker(ExchangeMethods, JobMethods):
 
         Raises:
             ValueError: no option is given, or one is out of range.
-            BrokerError: with the reason `QUEUE_NOT_FOUND`, `OPTION_FIXED`, `INVALID_ARGUMENT` or `MEMBERS_TOO_OLD`.
+            BrokerError: with the reason `QUEUE_NOT_FOUND`, `OPTION_FIXED` or `INVALID_ARGUMENT`.
         """
         requested = QueueOptions.read(options)
         if not requested.specified():
             raise ValueError("update_queue() needs at least one option to change")
-        queue = await update_queue(self._calls_with_shared_timeout(timeout), name, requested)
+        request = queues_pb2.ConfigureQueueRequest(name=name, options=requested.specified())
+        queue = (await self._call_and_log_warnings("Queues.ConfigureQueue", request, timeout)).queue
         if requested.paused is False and (source := queue.option_sources.get("paused")):
             log.warning("queue %s is still paused by its %s; remove the key paused there", name, source)
         for warning in queue.flow.warnings if requested.paused else ():
@@ -374,7 +387,7 @@ class BaseBroker(ExchangeMethods, JobMethods):
 
         Raises:
             ValueError: an option is out of range.
-            BrokerError: with the reason `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT` or `MEMBERS_TOO_OLD`.
+            BrokerError: with the reason `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT` or `LIMIT`.
         """
         if isinstance(group, bool) or not isinstance(group, str | int):
             raise TypeError(f"group must be a string or an integer, not {type(group).__name__}")
@@ -382,7 +395,7 @@ class BaseBroker(ExchangeMethods, JobMethods):
             group=group if isinstance(group, str) else str(group), options=QueueOptions.read(options).specified()
         )
         request = queues_pb2.ConfigureGroupsRequest(name=queue, groups=[change])
-        await self._calls_with_shared_timeout(timeout)("Queues.ConfigureGroups", request)
+        await self._call_and_log_warnings("Queues.ConfigureGroups", request, timeout)
 
     async def group_overrides(self, queue: str, *, timeout: float | None = None) -> dict[str, QueueOptions]:
         """Return what `update_group` has set in a queue, by the name of the group.
@@ -391,28 +404,16 @@ class BaseBroker(ExchangeMethods, JobMethods):
             queue: The name of the queue.
             timeout: Seconds for each page of a thousand groups.
         """
-        call = partial(self._connection.call, timeout_s=self._timeout_s(timeout), rejection=as_members_too_old_error)
+        call = partial(self._call, timeout=timeout)
         request, empty = queues_pb2.ListGroupExceptionsRequest(name=queue), queues_pb2.ListGroupExceptionsResponse()
         found = await list_all(call, "Queues.ListGroupExceptions", request, empty)
         return {each.group: QueueOptions.from_proto(each.options) for each in found.groups}
 
-    def _calls_with_shared_timeout(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
-        """Return a function that makes RPCs. All its calls share one deadline, `timeout` seconds from now."""
-        loop = asyncio.get_running_loop()
-        ends_s = loop.time() + self._timeout_s(timeout)
-
-        async def call(method: str, request: Any) -> Any:
-            left_s = max(0.0, ends_s - loop.time())
-            if method not in OPTION_METHODS:
-                return await self._call(method, request, left_s)
-            response = await self._connection.call(
-                method, request, timeout_s=left_s, rejection=as_members_too_old_error
-            )
-            for warning in response.warnings:
-                log.warning("queue %s: %s", request.name, warning)
-            return response
-
-        return call
+    async def _call_and_log_warnings(self, method: str, request: Any, timeout: float | None) -> Any:
+        response = await self._call(method, request, timeout)
+        for warning in response.warnings:
+            log.warning("queue %s: %s", request.name, warning)
+        return response
 
     async def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
         """Return the limits that the cluster gives new queues by default.
@@ -420,7 +421,8 @@ class BaseBroker(ExchangeMethods, JobMethods):
         Args:
             timeout: Seconds for the whole call.
         """
-        return await read_defaults(lambda method, request: self._call(method, request, timeout))
+        listed = await self._call("ListSettings", admin_pb2.ListSettingsRequest(), timeout)
+        return QueueOptions.from_settings({each.name: each.value for each in listed.settings})
 
     async def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a queue and all its messages. It is not an error if the queue does not exist.

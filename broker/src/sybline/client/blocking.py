@@ -224,11 +224,6 @@ class BlockingBroker:
             self._loop.start(self._async_broker.ping, lambda _: None)
         return self._async_broker.is_connected
 
-    @property
-    def is_inherited(self) -> bool:
-        """Return whether the broker was inherited from a parent process."""
-        return self._process != forks.detect_fork()
-
     def open(self, *, timeout: float | None = None) -> "BlockingBroker":
         """Log in and return this broker, as `with` does. If the login fails, the broker is closed."""
         try:

@@ -13,7 +13,6 @@ from sybline.client.connections import environment, url
 from sybline.client.connections.access import Access, Certificates, choose_login_method, load_certificates
 from sybline.client.connections.connection import DEFAULT_TIMEOUT_S
 from sybline.client.connections.environment import PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE
-from sybline.client.queue_info import QueueInfo as QueueInfo  # for its old name
 from sybline.util.text import trim
 
 _DEFAULT_URL: Final = url.Url((parse_member_address("localhost"),))

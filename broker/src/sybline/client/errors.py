@@ -10,10 +10,11 @@ from google.rpc import (  # type: ignore[import-untyped]  # ships no types
     status_pb2,
 )
 
-from sybline.client.retries import Failure
+from sybline.client.retries import MEMBERS_TOO_OLD, Failure
 from sybline.errors import name_alarm_limit
 
 _DETAILS_KEY: Final = "grpc-status-details-bin"
+# The text for an RPC that the member does not implement.
 MEMBER_TOO_OLD_TEXT: Final = "the member runs an earlier release that lacks this feature; upgrade all members first"
 
 
@@ -128,6 +129,8 @@ def read_reason(error: grpc.aio.AioRpcError) -> str:
 
 def from_rpc(error: grpc.aio.AioRpcError) -> BrokerError:
     """Convert a gRPC error to the client's exception."""
+    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return BrokerError(MEMBER_TOO_OLD_TEXT, MEMBERS_TOO_OLD)
     code, text = error.code(), name_alarm_limit(error.details() or "the connection broke")
     reason = read_reason(error) or code.name
     if code is grpc.StatusCode.UNAUTHENTICATED:
@@ -152,15 +155,3 @@ def is_outcome_unknown(error: grpc.aio.AioRpcError) -> bool:
 def is_too_large(error: grpc.aio.AioRpcError) -> bool:
     """Return whether gRPC itself rejected a request for its size, before the member could give a reason."""
     return classify(error).is_too_large
-
-
-def as_members_too_old_error(error: grpc.aio.AioRpcError) -> BrokerError | None:
-    """Return the error for a call that needs all members upgraded, or None if the call failed for another reason.
-
-    An upgrade takes longer than a call should wait, so the client does not retry.
-    """
-    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return BrokerError(MEMBER_TOO_OLD_TEXT, "MEMBERS_TOO_OLD", retryable=True)
-    if read_reason(error) == "MEMBERS_TOO_OLD":
-        return BrokerError(error.details() or "", "MEMBERS_TOO_OLD", retryable=True)
-    return None

@@ -2,12 +2,11 @@
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeAlias
 
-from sybline.client.connections.connection import Connection
-from sybline.client.errors import as_members_too_old_error
 from sybline.client.listing import list_all
 from sybline.conventions.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
@@ -83,18 +82,8 @@ def _reject_default_exchange_arguments(arguments: BindingArguments | None) -> No
 class ExchangeMethods(ABC):
     """The mixin with the exchange and binding methods of `BaseBroker`."""
 
-    _connection: Connection
-
     @abstractmethod
     async def _call(self, method: str, request: object, timeout: float | None) -> Any: ...
-
-    @abstractmethod
-    def _timeout_s(self, timeout: float | None) -> float: ...
-
-    async def _call_exchanges(self, method: str, request: object, timeout: float | None) -> Any:
-        return await self._connection.call(
-            f"Exchanges.{method}", request, timeout_s=self._timeout_s(timeout), rejection=as_members_too_old_error
-        )
 
     async def create_exchange(
         self,
@@ -128,7 +117,7 @@ class ExchangeMethods(ABC):
             hash_header=hash_header,
             hash_property=hash_property,
         )
-        await self._call_exchanges("CreateExchange", request, timeout)
+        await self._call("Exchanges.CreateExchange", request, timeout)
 
     async def delete_exchange(self, name: str, *, timeout: float | None = None) -> None:
         """Delete an exchange and its bindings. It is not an error if the exchange does not exist.
@@ -137,7 +126,7 @@ class ExchangeMethods(ABC):
             name: The name of the exchange.
             timeout: Seconds for the whole call.
         """
-        await self._call_exchanges("DeleteExchange", pb.DeleteExchangeRequest(name=name), timeout)
+        await self._call("Exchanges.DeleteExchange", pb.DeleteExchangeRequest(name=name), timeout)
 
     async def exchange_info(self, name: str, *, timeout: float | None = None) -> ExchangeInfo:
         """Return the kind, the alternate and the flags of an exchange.
@@ -149,7 +138,7 @@ class ExchangeMethods(ABC):
         Raises:
             BrokerError: with the reason `EXCHANGE_NOT_FOUND`, if the exchange does not exist.
         """
-        found = (await self._call_exchanges("GetExchange", pb.GetExchangeRequest(name=name), timeout)).exchange
+        found = (await self._call("Exchanges.GetExchange", pb.GetExchangeRequest(name=name), timeout)).exchange
         return ExchangeInfo(
             found.name,
             kind_from_proto(found.kind),
@@ -171,12 +160,9 @@ class ExchangeMethods(ABC):
             queue: Only bindings of this queue.
             timeout: Seconds for each page of 1,000 bindings.
         """
-
-        def call(method: str, request: object) -> Awaitable[Any]:
-            return self._call_exchanges(method, request, timeout)
-
+        call = partial(self._call, timeout=timeout)
         request = pb.ListBindingsRequest(exchange=exchange, queue=queue)
-        found = await list_all(call, "ListBindings", request, pb.ListBindingsResponse())
+        found = await list_all(call, "Exchanges.ListBindings", request, pb.ListBindingsResponse())
         return [
             Binding(
                 each.exchange,
@@ -211,7 +197,7 @@ class ExchangeMethods(ABC):
             request = pb.BindRequest(
                 exchange=exchange, routing_key=key, queue=queue, arguments=_encode_arguments(arguments)
             )
-            await self._call_exchanges("Bind", request, timeout)
+            await self._call("Exchanges.Bind", request, timeout)
         else:
             _reject_default_exchange_arguments(arguments)
             await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
@@ -238,7 +224,7 @@ class ExchangeMethods(ABC):
             request = pb.UnbindRequest(
                 exchange=exchange, routing_key=key, queue=queue, arguments=_encode_arguments(arguments)
             )
-            await self._call_exchanges("Unbind", request, timeout)
+            await self._call("Exchanges.Unbind", request, timeout)
         else:
             _reject_default_exchange_arguments(arguments)
             await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
@@ -264,7 +250,7 @@ class ExchangeMethods(ABC):
         request = pb.BindRequest(
             exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_encode_arguments(arguments)
         )
-        await self._call_exchanges("Bind", request, timeout)
+        await self._call("Exchanges.Bind", request, timeout)
 
     async def unbind_exchange(
         self,
@@ -287,4 +273,4 @@ class ExchangeMethods(ABC):
         request = pb.UnbindRequest(
             exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_encode_arguments(arguments)
         )
-        await self._call_exchanges("Unbind", request, timeout)
+        await self._call("Exchanges.Unbind", request, timeout)

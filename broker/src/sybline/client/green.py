@@ -20,6 +20,7 @@ from queue import Empty
 from typing import Any, Final
 
 from sybline.client.connections.status import log
+from sybline.client.retries import backoff_s
 
 _POLL_S: Final = (0.000_2, 0.02)  # under eventlet: the first pause of a wait, and the longest
 _RECORDS_MAX: Final = 1_000
@@ -88,10 +89,10 @@ class GreenQueue[T]:
 
     def _wait_in_eventlet(self, timeout_s: float) -> None:
         """Poll for an item. Waking eventlet's hub from another thread would need a file descriptor per waiter."""
-        ends_s, pause_s = time.monotonic() + timeout_s, _POLL_S[0]
+        ends_s, pauses = time.monotonic() + timeout_s, 0
         while not self._items and time.monotonic() < ends_s:
-            sys.modules["eventlet"].sleep(pause_s)
-            pause_s = min(2 * pause_s, _POLL_S[1])
+            sys.modules["eventlet"].sleep(backoff_s(pauses, _POLL_S))
+            pauses += 1
             while _deferred_records:
                 log.handle(_deferred_records.popleft())
 

@@ -3,7 +3,6 @@
 import asyncio
 import math
 import secrets
-from functools import partial
 from typing import Final
 
 from sybline import limits
@@ -11,8 +10,8 @@ from sybline.client.connections.connection import Connection
 from sybline.client.consuming.consumer import Consumer
 from sybline.client.consuming.message import Message
 from sybline.client.consuming.subscription import Subscription
-from sybline.client.declarations import declare_queue
-from sybline.client.errors import BrokerError, ClosedError, RequestTimeoutError, as_members_too_old_error
+from sybline.client.declarations import build_declaration
+from sybline.client.errors import BrokerError, ClosedError, RequestTimeoutError
 from sybline.client.headers import Headers
 from sybline.client.publishing.payload import Body
 from sybline.client.publishing.publish_options import PublishOptions
@@ -49,11 +48,9 @@ class _ReplyQueue:
         await asyncio.gather(self._task, return_exceptions=True)
 
     async def _run(self) -> None:
-        call = partial(self._connection.call, timeout_s=self._timeout, rejection=as_members_too_old_error)
+        request = build_declaration(self.name, [self.name], QueueOptions(exclusive=True))
         while self.waiting:  # If the queue has vanished, the replies that are still to come need its name.
-            await declare_queue(
-                call, self.name, self.name, QueueOptions(exclusive=True), QueueOptions(), dead_letters=False
-            )
+            await self._connection.call("Queues.DefineQueue", request, timeout_s=self._timeout)
             self._settled.set()
             try:
                 await self._consume()

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
+MEMBERS_TOO_OLD: Final = "MEMBERS_TOO_OLD"  # The reason for a call that needs an upgrade of the members.
+_DOUBLINGS_MAX: Final = 64  # More could overflow a float.
 
 # The cluster could not serve the call and did nothing. This usually lasts for seconds, as an election does.
 _BUSY_REASONS: Final = ("NO_LEADER", "BEHIND", "NOT_APPLIED", "PENDING", "OVERLOADED", "TOO_FEW_VOTERS")
@@ -28,9 +30,9 @@ class Failure(NamedTuple):
         """Return whether the same call may succeed later or on another member.
 
         This includes conditions that can last long, such as a full queue or disk. A caller that should report those at
-        once uses `is_transient`.
+        once uses `is_transient`. An upgrade takes longer than any call should wait.
         """
-        return self.has_retry_delay or self.is_transient
+        return (self.has_retry_delay and self.reason != MEMBERS_TOO_OLD) or self.is_transient
 
     @property
     def is_transient(self) -> bool:
@@ -62,6 +64,11 @@ class Failure(NamedTuple):
         return self.is_transient and not self.text.startswith(NOT_CONNECTED)
 
 
+def backoff_s(pauses: int, bounds_s: tuple[float, float] = PAUSE_S) -> float:
+    """Return the next pause of an exponential backoff that has had `pauses` already, from the first to the longest."""
+    return min(bounds_s[0] * 2.0 ** min(pauses, _DOUBLINGS_MAX), bounds_s[1])
+
+
 async def retry_while[T, E: Exception](
     work: Callable[[], Awaitable[T]],
     errors: type[E],
@@ -77,7 +84,7 @@ async def retry_while[T, E: Exception](
     progress may continue until `ends_s`.
     """
     clock = asyncio.get_running_loop().time
-    pause_s, failures = PAUSE_S[0], 0
+    pauses = failures = 0
     while True:
         try:
             return await work()
@@ -87,7 +94,7 @@ async def retry_while[T, E: Exception](
             failures += 1
             if failures % members and clock() + PAUSE_S[0] < ends_s:
                 continue
-            if clock() + pause_s + PAUSE_S[0] >= until_s:  # an attempt needs some time
+            if clock() + backoff_s(pauses) + PAUSE_S[0] >= until_s:  # an attempt needs some time
                 raise
-        await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
-        pause_s = min(2 * pause_s, PAUSE_S[1])
+        await asyncio.sleep(backoff_s(pauses) * random.uniform(0.5, 1.0))
+        pauses += 1

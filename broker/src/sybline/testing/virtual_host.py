@@ -31,7 +31,7 @@ class VirtualHost:
     Attributes:
         name: The name of the virtual host.
         amqp_url: Its URL for AMQP clients, with the administrator's login.
-        url: The same for `sybline.connect`, and for Celery's transport `sybline://`.
+        url: The same for `sybline.connect`.
         known_names: A set to which a test can add the job names of other applications.
         strict_names: Set it to True, and an unknown name raises `ValueError` even if it may be another application's.
     """

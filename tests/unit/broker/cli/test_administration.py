@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 async def test_cli_creates_lists_peeks_updates_purges_and_deletes_a_queue(api: Api, typed: Typed) -> None:
-    assert (await typed("queues create orders --deliveries 1 --dead-letters"))[0] == 0
+    assert (await typed("queues create orders --max-attempts 1 --dead-letters"))[0] == 0
     async with api.client() as client:
         await client.publish("orders", b"one")
     status, listed = await typed("queues list")
@@ -32,10 +32,10 @@ async def test_cli_creates_lists_peeks_updates_purges_and_deletes_a_queue(api: A
         [["orders", "1"], ["orders-dlq", "0"]],
     )
     assert "one" in (await typed("queues peek orders"))[1]
-    shown = json.loads((await typed("queues set-limits orders --messages 5 --output json"))[1])
+    shown = json.loads((await typed("queues update orders --max-messages 5 --output json"))[1])
     assert shown["limits"] == {"messages": 5, "bytes": 0, "deliveries": 1}, "the limits that are not named stay"
     assert yaml.safe_load((await typed("queues show orders --output yaml"))[1])["limits"] == shown["limits"]
-    assert "requeued; rejected ones go to orders-dlq" in (await typed("queues set-limits orders --deliveries 0"))[1]
+    assert "requeued; rejected ones go to orders-dlq" in (await typed("queues update orders --max-attempts 0"))[1]
     assert await typed("queues purge orders") == (
         2,
         "sybline: Messages in the queue: 1, of which 0 are unacked. "
@@ -106,7 +106,7 @@ async def test_redrive_takes_the_source_queue_name_and_honours_the_count(
         return await propose(command, deadline_s=deadline_s)
 
     monkeypatch.setattr(api.log, "propose", lose_first_answer)
-    await typed("queues create orders --deliveries 1 --dead-letters")
+    await typed("queues create orders --max-attempts 1 --dead-letters")
     async with api.client() as client:
         for _ in range(4):
             await client.publish("orders", b"one")
@@ -125,7 +125,9 @@ async def test_user_added_by_the_cli_has_only_the_granted_permissions_and_loses_
     api: Api, typed: Typed, tmp_path: Path
 ) -> None:
     (tmp_path / "new").write_text("secret")
-    added = await typed(f"users add shop --producer orders --consumer returns --new-password-file {tmp_path / 'new'}")
+    added = await typed(
+        f"users create shop --producer orders --consumer returns --new-password-file {tmp_path / 'new'}"
+    )
     assert added == (0, "user shop has the roles user.shop")
     shop = await logged_in(api.address, "shop", "secret")
     assert (await typed("users may shop SubmitMessage orders"))[0] == 0
@@ -142,7 +144,7 @@ async def test_user_added_by_the_cli_has_only_the_granted_permissions_and_loses_
     assert (await typed("users may shop GetMessages orders"))[0] == 1
     assert (await typed("users enable shop"))[0] == 0
     assert (await typed("users may shop GetMessages orders"))[0] == 0
-    assert (await typed("users remove shop --yes"))[0] == 0
+    assert (await typed("users delete shop --yes"))[0] == 0
     assert "user.shop" not in (await typed("roles list"))[1], "the role of its own is gone, too"
 
 
@@ -167,7 +169,7 @@ async def test_check_of_another_users_password_applies_the_rules_for_setting_it(
 
 async def test_adding_a_user_that_exists_changes_nothing(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "new").write_text("secret")
-    add = f"users add shop --new-password-file {tmp_path / 'new'} --producer"
+    add = f"users create shop --new-password-file {tmp_path / 'new'} --producer"
     assert (await typed(f"{add} orders"))[0] == 0
     assert await typed(f"{add} secrets") == (
         1,
@@ -178,12 +180,12 @@ async def test_adding_a_user_that_exists_changes_nothing(typed: Typed, tmp_path:
 
 async def test_failed_user_creation_leaves_no_role(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "new").write_text("secret")
-    status, said = await typed(f"users add shop/eu --producer orders --new-password-file {tmp_path / 'new'}")
+    status, said = await typed(f"users create shop/eu --producer orders --new-password-file {tmp_path / 'new'}")
     assert (status, "username must" in said) == (1, True)
     assert "user.shop" not in (await typed("roles list"))[1]
 
 
-@pytest.mark.parametrize("option", ["--messages", "--bytes", "--deliveries"])
+@pytest.mark.parametrize("option", ["--max-messages", "--max-bytes", "--max-attempts"])
 async def test_out_of_range_number_is_a_usage_error(typed: Typed, option: str) -> None:
     with pytest.raises(SystemExit) as stopped:
         await typed(f"queues create orders {option} 99999999999999999999")
@@ -203,7 +205,7 @@ async def test_queues_allow_extends_an_access_list_and_disallow_rejects_removing
     status, text = await typed("queues disallow orders --publish shop")
     assert (status, "an empty list restricts no user" in text) == (1, True)
     await api.add_user("ann", "PRODUCER")
-    await typed("users remove shop --yes")
+    await typed("users delete shop --yes")
     assert (await typed("queues allow orders --publish ann"))[0] == 0, "a user on the list was deleted"
     assert await typed("queues allow orders --anyone") == (0, "decided by roles")
 

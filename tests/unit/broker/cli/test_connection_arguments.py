@@ -72,9 +72,9 @@ def test_an_argument_that_is_not_utf_8_is_reported(
 @pytest.mark.parametrize(
     "command",
     [
-        "queues create|orders|--routing-key|key|--messages|5",
+        "queues create|orders|--routing-key|key|--max-messages|5",
         "members add|broker-4:1111|--name|four|--server|one|--user|root|--ca|ca.pem|--profile|work",
-        "users add|shop|--producer|orders|--password-file|password",
+        "users create|shop|--producer|orders|--password-file|password",
         "login|--timeout|5",
         "settings set|queues.lease_s=5",
         "bench latency|--rate|5|--size|8,9",

@@ -1,4 +1,6 @@
-"""`create` and `delete` work for every kind of object, and `create` never replaces one."""
+"""The commands `create` and `delete`. The first never replaces an object."""
+
+import re
 
 import pytest
 
@@ -33,7 +35,7 @@ async def test_create_is_idempotent_and_never_overwrites(
 async def test_a_user_is_created_and_deleted(typed: Typed) -> None:
     await typed("users create ann --without-password")
     assert "ann" in (await typed("users list"))[1]
-    assert await typed("sessions delete ann --yes") == (0, "0 sessions ended")
+    assert await typed("sessions end ann --yes") == (0, "0 sessions ended")
     await typed("users delete ann --yes")
     assert "ann" not in (await typed("users list"))[1]
 
@@ -60,14 +62,15 @@ async def test_reader_with_an_unusable_name_is_not_created_but_can_be_deleted(ap
 
 
 @pytest.mark.parametrize(
-    ("line", "released"),
+    ("line", "hint"),
     [
-        ("members create a:2222", "members add a:2222"),
-        ("members delete 2", "members remove 2"),
-        ("backup --encryption-key-file key create --to d --pin", "backup --encryption-key-file key --to d --pin"),
+        ("users add ann", "choose from 'list'.*'create'"),
+        ("queues create q --messages 5", "did you mean --max-messages"),
     ],
 )
-def test_create_and_delete_are_aliases_of_the_older_command_names(line: str, released: str) -> None:
-    parser = build_parser()
-    new, old = (vars(parser.parse_args(each.split())) | {"usage_error": None} for each in (line, released))
-    assert new == old
+def test_unknown_command_or_flag_is_a_usage_error_that_names_a_known_one(
+    line: str, hint: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        build_parser().parse_args(line.split())
+    assert re.search(hint, capsys.readouterr().err)

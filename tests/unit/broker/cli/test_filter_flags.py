@@ -77,7 +77,7 @@ async def test_errors_are_counted_by_type_with_an_example_and_a_type_selects_exa
     assert words(said)[1:10] == [["1", *each.split()] for each in errors[:9]]
     _, said = await typed("queues count q --by error --by error_type --job a.notify --output json")
     texts, types = (each["values"] for each in json.loads(said)["tallies"])
-    assert [each["value"] for each in texts] == errors  # As in release 0.7.0.
+    assert [each["value"] for each in texts] == errors
     assert types[0] == {"value": "ConnectionError", "messages": 9, "example": errors[0]}
     assert await typed("queues purge q --error-type ConnectionError --yes") == (0, "9 messages deleted")
     assert (await typed("queues peek q --job a.notify"))[1].endswith("  notify(1)")

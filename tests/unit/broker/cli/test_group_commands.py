@@ -31,7 +31,6 @@ async def test_overrides_are_listed_and_a_long_pause_is_flagged(api: Api, typed:
     assert "1 group still paused" in (await typed("queues resume q"))[1]
     await typed("queues resume q --group acme")
     assert [row[0] for row in await list_overrides(typed)] == ["initech"]
-    assert await typed("queues exceptions q") == await typed("queues overrides q")  # Its name in release 0.7.0.
 
 
 async def test_change_that_does_less_than_it_seems_to_says_so(api: Api, typed: Typed) -> None:

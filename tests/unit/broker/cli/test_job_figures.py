@@ -2,7 +2,6 @@
 
 import json
 from datetime import UTC, datetime
-from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import structs
@@ -348,12 +347,3 @@ async def test_purge_of_a_running_job_leaves_the_other_jobs_of_its_consumer_runn
         await read(api)
         await client.batch_ack("q", [delayed, plain])
     assert await outcomes(api) == {"delayed": (1, 0, 0, 0), "purged": (0, 0, 0, 1), "plain": (1, 0, 0, 0)}
-
-
-@pytest.mark.parametrize(("version", "reports"), [(7, False), (8, True)])
-async def test_figures_are_reported_only_once_every_leader_knows_them(version, reports, monkeypatch):
-    async with serving_amqp(version=version) as amqp:
-        services = amqp.api.server.services
-        monkeypatch.setattr(services.activity, "report_values", sent := AsyncMock())
-        await services.job_figures.report()
-        assert sent.called == reports

@@ -18,6 +18,7 @@ from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.service import history_merging, job_history
 from sybline.state_machine.streams import history as stream_history
+from sybline.v1 import streams_pb2, streams_pb2_grpc
 from tests.support.amqp import serving_amqp
 from tests.support.cluster import ADMIN
 from tests.support.python_client import connect
@@ -148,9 +149,15 @@ async def test_ack_with_an_error_text_is_a_failure_but_no_dead_letter(scene):
     await scene.channel.call("queue.declare", queue="amq.sybline.error", arguments={"delivery-tag": tag, "error": "A"})
     await scene.end(tag)
     await scene.broker.publish_many("q", [b""] * 3)
-    async with scene.broker.consume("q", prefetch=3) as messages:
-        for message, error in [(await messages.receive(), error) for error in ("B", "B", "")]:
-            message._ack_as_failed(error)
+    session = await scene.broker._connection.session()
+    call = streams_pb2_grpc.StreamsStub(session.channel).Consume(metadata=session.metadata)
+    await call.write(streams_pb2.ConsumeRequest(queue="q", credit=3))
+    first = (await call.read()).ids[0]
+    done = {"ids": [first, first + 2], "counts": [2, 1]}
+    await call.write(streams_pb2.ConsumeRequest(done=done, done_errors=["B", ""], awaits_answer=True))
+    while not (await call.read()).answered:
+        pass
+    call.cancel()
     runs = [(each.outcome, each.error) for each in (await scene.find()).runs]
     assert runs == [("done", ""), ("failed", "B"), ("failed", "B"), ("failed", "A")]
     assert [scene.log.machine.count_messages(each) for each in ("q", "q-dlq")] == [0, 0]
@@ -356,16 +363,14 @@ async def test_reading_needs_the_permission_to_peek_at_the_queue(scene, typed):
         await scene.call("FindJobRuns", user="ann", name="q")
 
 
-@pytest.mark.parametrize("version", [8, 9])
-async def test_worker_sets_keeps_and_ends_the_history_once_the_cluster_is_upgraded(version, caplog):
-    async with serving_amqp(version=version) as amqp:
-        channel, server = await confirming(amqp, "q"), {"capabilities": {"sybline.job-history": version == 9}}
+async def test_worker_sets_keeps_and_ends_the_history():
+    async with serving_amqp() as amqp:
+        channel = await confirming(amqp, "q")
         for history, expected_ms in (("1m", 60_000), (None, 60_000), (timedelta(seconds=5), 5_000), (0, 0)):
-            arguments = job_defaults_arguments("q", read_history_ms(history), server)
+            arguments = job_defaults_arguments("q", read_history_ms(history))
             await channel.call("queue.declare", queue="q", passive=True, arguments=arguments)
             queue = amqp.api.log.machine.queue("q")
-            assert (queue.has_job_defaults, queue.options.job_history_ms) == (True, expected_ms * (version == 9))
-    assert ("has no job history yet" in caplog.text) == (version == 8)
+            assert (queue.has_job_defaults, queue.options.job_history_ms) == (True, expected_ms)
 
 
 @pytest.mark.parametrize("history", [True, 86_400, "week", "400d", timedelta(days=-1)])

@@ -8,8 +8,8 @@ import pytest
 from sybline import connect
 from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
-from sybline.cli.member_client import CallFailed, connected
-from sybline.client.connections import connection
+from sybline.cli.member_client import CallFailed, CommandFailed, connected
+from sybline.client.connections import connection, floor
 from sybline.client.connections.access import Access, Certificates
 from sybline.errors import (
     Behind,
@@ -17,6 +17,7 @@ from sybline.errors import (
     OutcomeUnknown,
     SyblineError,
 )
+from sybline.state_machine import versions
 from sybline.v1 import mq_pb2
 from tests.support.admin_cli import Run, parse
 from tests.support.api_server import TOKEN_S, Api, serving_api
@@ -86,6 +87,18 @@ async def test_password_session_is_logged_out_after_the_command(
 async def test_a_wrong_password_fails_the_command(api: Api) -> None:
     with pytest.raises(CallFailed, match="invalid login details"):
         await run_command(parse("list"), Access((api.address,), ADMIN, "wrong", ""))
+
+
+@pytest.mark.parametrize("by_token", [False, True])
+async def test_cluster_below_the_floor_fails_a_command_unless_that_needs_no_leader(
+    api: Api, monkeypatch: pytest.MonkeyPatch, by_token: bool
+) -> None:
+    monkeypatch.setattr(floor, "FLOOR", versions.KNOWN + 1)
+    async with api.client() as client:
+        access = Access((api.address,), ADMIN, ADMIN_PASSWORD, dict(client.metadata)["syb-token"] * by_token)
+        with pytest.raises(CommandFailed, match=r"upgrade the members first.*\(MEMBERS_TOO_OLD\)"):
+            await run_command(parse("list"), access)
+        assert await run_command(parse("list", "--own-view"), access) == 0
 
 
 async def test_token_stays_valid_after_the_command(api: Api) -> None:

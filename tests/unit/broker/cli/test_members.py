@@ -135,7 +135,7 @@ async def test_status_and_may_stop_commands_work_without_a_leader(
     lose_leader(api)
     assert await run("status") == 0
     assert "1 (m1), voter, leader" in capsys.readouterr().out
-    assert await run("may-stop", "2", "--json") == 1
+    assert await run("may-stop", "2", "--output", "json") == 1
     assert json.loads(capsys.readouterr().out)["reason"] == "STOP_REASON_VIEW_UNCONFIRMED"
 
 
@@ -155,12 +155,12 @@ async def test_without_a_leader_the_error_reports_that_only_the_first_administra
 
 
 async def test_json_member_list_includes_fields_with_zero_values(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
-    assert await run("list", "--json") == 0
+    assert await run("list", "--output", "json") == 0
     shown = json.loads(capsys.readouterr().out)
-    assert shown["configuration"]["version"] == "4"
-    assert [each["member"]["id"] for each in shown["members"]] == ["1", "2", "3"]
+    assert shown["configuration"]["version"] == 4
+    assert [each["member"]["id"] for each in shown["members"]] == [1, 2, 3]
     assert shown["members"][1]["healthy"] is True
-    assert shown["members"][1]["lag_entries"] == "0"
+    assert shown["members"][1]["lag_entries"] == 0
 
 
 async def test_status_shows_the_queried_member(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
@@ -187,7 +187,7 @@ async def test_may_stop_command_prints_its_verdict_and_sets_the_exit_status(
     assert no.startswith("no: member 1 is the leader: transfer leadership first")
     assert hint.split() == ["sybline", "members", "transfer-leadership", "2"]
     api.log.heard_ages_s = {3: math.inf}
-    assert await run("may-stop", "2", "--json") == 1
+    assert await run("may-stop", "2", "--output", "json") == 1
     assert json.loads(capsys.readouterr().out)["reason"] == "STOP_REASON_TOO_FEW_HEALTHY"
 
 

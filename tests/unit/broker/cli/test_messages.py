@@ -275,7 +275,7 @@ async def test_publish_needs_only_the_submit_message_permission(api: Api, typed:
     for line in (
         "queues create orders",
         "roles put single --allow SubmitMessage:orders",
-        f"users add shop --role single --new-password-file {password}",
+        f"users create shop --role single --new-password-file {password}",
     ):
         assert (await typed(line))[0] == 0
     line = f"publish orders text --server {api.address} --user shop --password-file {password}"

@@ -1,33 +1,27 @@
 """Every entry point creates the same queue for the same options, and honours the cluster's defaults."""
 
-import asyncio
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, get_args
-from urllib.parse import quote
 
 import pytest
 import yaml
-from kombu import Connection
 from msgspec import structs
 from structlog.testing import capture_logs
 
 import sybline
 from sybline.client.connections.access import Access
-from sybline.client.declarations import declare_queue
 from sybline.config.keys import KEYS
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
 from sybline.queue_options import FEATURE_FIELDS, FIELDS, LIMITS, QueueKeywords, QueueOptions
 from sybline.queue_options import options as queue_options
-from sybline.service import declarations
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, Overflow
-from sybline.v1 import mq_pb2, queues_pb2
+from sybline.v1 import queues_pb2
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_requests import ask, log_in
 from tests.support.manual_clock import ManualClock
 from tests.support.python_client import connect
@@ -138,28 +132,24 @@ async def test_cli_definitions_rest_and_client_set_the_same_advanced_queue_optio
             await broker.create_queue(name, **POLICY)
 
 
-async def test_celery_queue_gets_the_cluster_default_limits(api: Api, typed: Typed) -> None:
-    def declare() -> None:
-        with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
-            connection.channel().queue_declare("celery", durable=True)
-
-    await typed(SET_DEFAULTS)
-    await asyncio.to_thread(declare)
-    assert options_of(api, "celery") == DEFAULTS
-
-
-async def test_built_in_queue_defaults_apply_without_cluster_defaults(api: Api, typed: Typed) -> None:
-    def declare() -> None:
-        with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
-            connection.channel().queue_declare("celery", durable=True)
-
-    await asyncio.to_thread(declare)
-    assert options_of(api, "celery").max_messages == 1_000_000
+async def test_client_gives_only_a_new_queue_with_dead_letters_one_attempt_and_warns(
+    api: Api, typed: Typed, caplog: pytest.LogCaptureFixture
+) -> None:
     await typed("queues create existing --dead-letters")
     async with connect(api) as broker:
         for name in ("new", "new", "existing"):
             await broker.create_queue(name, dead_letters=True)
     assert [options_of(api, name).max_attempts for name in ("new", "existing")] == [1, 0]
+    assert "queue new: the first failed attempt" in caplog.text
+    assert "queue existing" not in caplog.text
+
+
+async def test_defaults_of_the_client_apply_only_to_what_a_new_queue_does_not_specify(api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("q", max_bytes=9, defaults={"max_messages": 5, "max_bytes": 9})
+        await broker.create_queue("q", defaults={"max_messages": 6})
+    assert (options_of(api, "q").max_messages, options_of(api, "q").max_bytes) == (5, 9)
+    assert dict(api.log.machine.queue("q").declared.definition.options) == {"max_bytes": 9}
 
 
 async def test_legacy_api_can_redeclare_a_queue_created_by_the_cli(api: Api, typed: Typed) -> None:
@@ -168,26 +158,14 @@ async def test_legacy_api_can_redeclare_a_queue_created_by_the_cli(api: Api, typ
         await client.create_queue("a", size=100_000, retry_limit=0)
 
 
-@pytest.mark.parametrize("is_old_member", [False, True])
-async def test_queues_created_by_the_old_client_can_still_be_redeclared(
-    api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, is_old_member: bool
-) -> None:
-    async def declare_as_before(self, name, key, request, *, retry_limit=None):
-        stored = request.options.with_defaults(QueueOptions(max_messages=100_000)).to_stored()
-        stored |= {} if retry_limit is None else {"retry_limit": retry_limit}
-        return api.log.apply(DeclareQueue(api.admin, name, key, dead_letter=request.dead_letters, **stored))
-
-    if is_old_member:  # release 0.2.0 compares encodings
-        monkeypatch.setattr(declarations.QueueDeclarations, "declare", declare_as_before)
-        monkeypatch.setattr("sybline.state_machine.versions.QUEUE_DEFINITIONS", float("inf"))
+async def test_queues_created_by_the_old_client_can_still_be_redeclared(api: Api, typed: Typed) -> None:
     for name in ("plain", "resized"):
         create_as_the_old_client(api, name)
     create_as_the_old_client(api, "letters", dead_letters=True)
-    await typed("queues set-limits resized --max-messages 9")
+    await typed("queues update resized --max-messages 9")
     await typed(SET_DEFAULTS)
-    old: dict[str, Any] = {"size": 100_000, "retry_limit": 0}
     async with connect(api) as broker:
-        for options in ({}, {"size": 100_000}, old):
+        for options in list[dict[str, Any]]([{}, {"max_messages": 100_000}]):
             await broker.create_queue("plain", **options)
             await broker.create_queue("resized", **options)
             await broker.create_queue("letters", dead_letters=True, **options)
@@ -195,23 +173,9 @@ async def test_queues_created_by_the_old_client_can_still_be_redeclared(
             await broker.create_queue("plain", max_messages=8)
         with pytest.raises(sybline.BrokerError, match=r"max_attempts.*; you asked for"):
             await broker.create_queue("letters", max_attempts=0, dead_letters=True)
-        await broker.create_queue("new", dead_letters=True, **old)
-    assert options_of(api, "new").max_attempts == 1
+        await broker.create_queue("plain", max_attempts=0)
+        await broker.create_queue("letters", max_attempts=1, dead_letters=True)
     assert options_of(api, "resized").max_messages == 9
-
-
-async def test_client_falls_back_to_the_legacy_api_on_release_0_1() -> None:
-    requests = []
-
-    async def call(method: str, request: object) -> None:
-        if method != "CreateQueue":
-            raise sybline.BrokerError("Method not found!", "UNIMPLEMENTED")
-        requests.append(request)
-
-    await declare_queue(call, "q", "k", QueueOptions(max_attempts=3), QueueOptions(), dead_letters=True)
-    assert requests == [mq_pb2.QueueInfo(name="q", routingKey="k", size=100_000, retryLimit=3, hasDLQueue=True)]
-    with pytest.raises(sybline.BrokerError):  # rather than a queue without that limit
-        await declare_queue(call, "q", "k", QueueOptions(max_bytes=3), QueueOptions(), dead_letters=False)
 
 
 async def test_creating_a_queue_needs_only_the_create_permission(api: Api, typed: Typed, tmp_path: Path) -> None:
@@ -221,12 +185,13 @@ async def test_creating_a_queue_needs_only_the_create_permission(api: Api, typed
     async with sybline.connect(api.address, username="ann", password="ann") as broker:
         for _ in range(2):
             await broker.create_queue("q", key="k", max_attempts=3, dead_letters=True)
+        await broker.update_queue("q", max_attempts=4)
 
 
 async def test_audit_log_records_all_limits_of_a_created_or_changed_queue(typed: Typed) -> None:
     with capture_logs() as lines:
         await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
-        await typed("queues set-limits q --max-attempts 0")
+        await typed("queues update q --max-attempts 0")
     created, changed = (line for line in lines if line["event"] == "administered")
     assert created.items() >= {"size": 7, "max_messages": 7, "max_bytes": 80, "max_attempts": 5}.items()
     assert changed.items() >= {"max_messages": 7, "max_bytes": 80, "max_attempts": 0}.items()

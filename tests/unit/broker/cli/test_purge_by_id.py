@@ -18,6 +18,6 @@ async def test_purging_a_delayed_or_unacked_message_unblocks_its_message_group(a
             command = f"queues purge q --yes --id {(await anext(consumer)).id}"
             status, text = await typed(command)
             assert (status, "add --unacked" in text) == (1, True)
-            assert await typed(f"{command} --leased") == (0, f"1 message deleted\nsybline: note: {JOB_MAY_RUN}")
+            assert await typed(f"{command} --unacked") == (0, f"1 message deleted\nsybline: note: {JOB_MAY_RUN}")
             assert (await anext(consumer)).body == b"last"
             assert await typed(command) == (1, "0 messages deleted\n1 message not found in the queue")

@@ -10,21 +10,15 @@ import pytest
 from structlog.testing import capture_logs
 
 import sybline
-from sybline.api.admin import service
 from sybline.api.admin.option_requests import read_requested_options
-from sybline.api.dispatch import Method
 from sybline.cli.commands.queue_texts import list_messages_table
 from sybline.cli.main import build_parser
-from sybline.errors import MembersTooOld
 from sybline.service.errors import CallError
-from sybline.state_machine import versions
-from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import Api
 from tests.support.python_client import connect
 
 pytestmark = pytest.mark.slow
@@ -69,7 +63,7 @@ async def test_create_queue_rpc_and_limit_updates_keep_the_other_options_of_an_e
     await broker.create_queue("q", max_messages=7, retry_delay_ms=5)
     async with api.client() as client:
         await client.call("CreateQueue", mq_pb2.QueueInfo(name="q", routingKey="q", size=7))
-    assert (await typed("queues set-limits q --max-bytes 80"))[0] == 0
+    assert (await typed("queues update q --max-bytes 80"))[0] == 0
     await broker.update_queue("q", max_attempts=3)
     options = (await broker.queue_info("q")).options
     assert (options.max_messages, options.max_bytes, options.max_attempts, options.retry_delay_ms) == (7, 80, 3, 5)
@@ -135,47 +129,6 @@ def test_a_member_checks_ranges_and_rejects_an_option_that_it_does_not_know() ->
     assert raised.value.field == "options.retry_factor"
     with pytest.raises(CallError, match="does not know the option with field number 99"):
         read_requested_options(pb.QueueOptions.FromString(b"\x98\x06\x01"))
-
-
-# --- members of release 0.2.0 ---
-async def test_during_an_upgrade_basic_queue_options_work_and_newer_ones_fail_fast(
-    api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    propose = api.log.propose
-
-    async def propose_in_version_2(command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        if versions.required_state_version(command) > 2:
-            raise MembersTooOld("b runs 0.2.0")
-        return await propose(command, deadline_s=deadline_s)
-
-    monkeypatch.setattr(api.log, "propose", propose_in_version_2)
-    monkeypatch.setattr(type(api.log.machine), "version", 2)
-    await broker.create_queue("q", overflow="reject", exclusive=False)
-    await broker.update_queue("q", max_messages=5, message_ttl_ms=0)
-    async with asyncio.timeout(5):
-        with pytest.raises(sybline.BrokerError, match=r"b runs 0\.2\.0") as raised:
-            await broker.update_queue("q", message_ttl_ms=50)
-    assert raised.value.reason == "MEMBERS_TOO_OLD"
-
-
-async def test_member_of_release_0_2_accepts_limits_and_rejects_newer_queue_options(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    build_service = service.Service
-
-    def released_service(name: str, dispatcher: Any, methods: list[Method[Any]]) -> Any:
-        released = [each for each in methods if each.name not in ("DeclareQueue", "ConfigureQueue")]
-        return build_service(name, dispatcher, released)
-
-    monkeypatch.setattr(service, "Service", released_service)
-    async with serving_api() as api, connect(api) as broker:
-        await broker.create_queue("q", max_bytes=9)
-        await broker.update_queue("q", max_attempts=2)
-        for call, name in ((broker.create_queue, "new"), (broker.update_queue, "q")):
-            with pytest.raises(sybline.BrokerError) as raised:
-                await call(name, message_ttl_ms=50)
-            assert raised.value.reason == "MEMBERS_TOO_OLD"
-        assert api.log.machine.vhost(0).queue_names() == ["q"]
 
 
 # --- the command line ---

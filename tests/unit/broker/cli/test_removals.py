@@ -30,5 +30,5 @@ async def test_deleting_a_missing_object_exits_0_and_says_nothing_changed_in_the
 
 
 async def test_removing_a_missing_account_or_member_fails(typed: Typed) -> None:
-    for line in ("users remove no --yes", "roles delete no", "users unassign sybline PRODUCER", "members remove 99"):
+    for line in ("users delete no --yes", "roles delete no", "users unassign sybline PRODUCER", "members remove 99"):
         assert (await typed(line))[0] == 1, line

@@ -19,7 +19,6 @@ PARSER = build_parser(is_lazy=True)
         "queues redrive q --count 1 --count 9",
         "exchanges unbind e --queue a --queue b",
         "settings set queues.max_bytes=1 queues.bytes=2",  # These are no flags.
-        "backup --keep 9 create --keep 1",
     ],
 )
 def test_second_value_of_a_flag_that_selects_what_is_deleted_or_moved_is_rejected(
@@ -54,7 +53,6 @@ def test_no_filter_is_overridden_by_a_second_value(command: str, capsys: pytest.
         ("queues update q --no-dead-letter-exchange --dead-letter-exchange a", "dead_letter_exchange", "a", True),
         ("queues list --user wrapper --user own", "user", "own", True),
         ("queues list --vhost wrapper --vhost own", "in_vhost", "own", True),
-        ("backup --server a:1 create --server b:1", "server", ["b:1"], True),
     ],
 )
 def test_lists_and_equal_values_apply_and_any_other_flag_is_overridden_with_a_warning(

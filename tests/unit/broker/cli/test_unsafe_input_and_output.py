@@ -67,7 +67,7 @@ async def test_access_list_stays_restrictive_after_its_last_user_is_deleted(api:
     await api.add_user("ann", "CONSUMER")
     await api.add_user("bob", "CONSUMER")
     assert "audit-dlq has no access list" in (await typed("queues allow audit --consume ann"))[1]
-    await typed("users remove ann --yes")
+    await typed("users delete ann --yes")
     assert "nobody may consume" in (await typed("queues show audit"))[1]
     assert await typed("queues allow audit --publish bob") == (0, "only bob may publish; nobody may consume")
     assert (await typed("users may bob GetMessages audit"))[0] == 1
@@ -79,7 +79,7 @@ async def test_a_producer_can_change_its_own_password(
 ) -> None:
     password = tmp_path / "password"
     password.write_text("old")
-    await typed(f"users add shop --producer orders --new-password-file {password}")
+    await typed(f"users create shop --producer orders --new-password-file {password}")
     password.write_text("new")
     monkeypatch.setenv("SYB_PASSWORD", "old")
     line = f"users set-password shop --new-password-file {password} --server {api.address} --user shop"
@@ -130,7 +130,7 @@ async def test_consume_escapes_control_characters_on_a_terminal_but_not_in_a_pip
         "queues list --password hunter2",
         "queues list --token=hunter2",
         "--password hunter2 queues list",
-        "users add shop --new-password 'é hunter2'",
+        "users create shop --new-password 'é hunter2'",
         "queues list --server sybline://ann:hunter2@localhost",
         "config check --set admin.password:hunter2",
     ],

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from sybline.cli.main import main
-from sybline.state_machine.commands import RaiseVersion, SetPassword
 from tests.support.api_server import Api, serving_api
 from tests.support.client import logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -15,7 +14,6 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 @pytest.fixture
 async def api():
     async with serving_api() as serving:
-        serving.log.apply(RaiseVersion(SetPassword.since))
         await serving.add_user("shop")
         yield serving
 

@@ -93,21 +93,21 @@ async def test_vhost_precedence_is_flag_then_url_then_variable_then_saved_login(
 async def test_a_permission_counts_only_in_the_virtual_host_where_it_was_granted(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
-    await succeeds(typed, f"users add ann --producer a --new-password-file {tmp_path}/password")
+    await succeeds(typed, f"users create ann --producer a --new-password-file {tmp_path}/password")
     await succeeds(typed, "users allow ann --producer b --vhost shop")
     await succeeds(typed, "users allow ann --producer c --vhost /")
     for vhost, expected in (("/", [0, 1, 0]), ("shop", [1, 0, 1])):
         assert [(await typed(f"users may ann SubmitMessage {key} --vhost {vhost}"))[0] for key in "abc"] == expected
     await succeeds(typed, "users set-tags ann monitoring")
     assert (await succeeds(typed, "users list ann"))[1] == "ann 0 user.ann /, shop monitoring"
-    await succeeds(typed, "users remove ann --yes")
+    await succeeds(typed, "users delete ann --yes")
     assert await succeeds(typed, "roles list user.") == ["ROLE USERS PERMISSIONS"]
 
 
 async def test_regex_permissions_are_set_listed_exported_and_applied(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
-    await succeeds(typed, f"users add ann --new-password-file {tmp_path}/password")
+    await succeeds(typed, f"users create ann --new-password-file {tmp_path}/password")
     shown = "configure '^a', write 'topic', read '^c'; keys of amq.topic: write '^{vhost}', read 'e'"
     for vhost in ("/", "shop"):
         await succeeds(typed, f"users set-permissions ann ^a topic ^c --vhost {vhost}")
@@ -131,7 +131,7 @@ async def test_regex_permissions_are_set_listed_exported_and_applied(typed: Type
 async def test_recreated_virtual_host_does_not_inherit_old_permissions(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")
-    await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")
+    await succeeds(typed, f"users create ann --producer a --vhost shop --new-password-file {tmp_path}/password")
     await succeeds(typed, "vhosts delete shop --yes")
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, "users allow ann --producer b --vhost shop")
@@ -144,9 +144,9 @@ async def test_removing_a_user_deletes_its_generated_role_even_if_the_virtual_ho
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "roles put user.anna --allow Ack")
     await succeeds(typed, "vhosts create shop")
-    await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")
+    await succeeds(typed, f"users create ann --producer a --vhost shop --new-password-file {tmp_path}/password")
     await succeeds(typed, "vhosts delete shop --yes")
-    await succeeds(typed, "users remove ann --yes")
+    await succeeds(typed, "users delete ann --yes")
     assert (await succeeds(typed, "roles list user."))[1:] == ["user.anna 0 Ack"]
 
 

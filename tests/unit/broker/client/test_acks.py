@@ -7,7 +7,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.client.consuming import consume_stream, consumer, subscription
+from sybline.client.consuming import consume_stream, consumer
 from sybline.delivery.consumer import LEASE_MS
 from tests.support.api_server import Api
 from tests.support.python_client import WAIT_S, total
@@ -143,7 +143,7 @@ async def test_keepalives_continue_during_processing_and_detect_an_unresponsive_
         await broker.publish_many("q", [b"1", b"2"])
         first, _second = await anext(messages), await anext(messages)
         stream: Any = first._stream
-        await wait_for(lambda: stream.requests > 5 and stream._responds_to_keepalives, what="keepalives both ways")
+        await wait_for(lambda: stream.requests > 5 and stream._responses > 3, what="keepalives both ways")
         await first.ack()
         relay.flows.clear()
         monkeypatch.setattr(consume_stream, "SILENT_KEEPALIVES_MAX", 3)
@@ -190,29 +190,6 @@ async def test_consumer_skips_no_keepalive_after_a_proxy_has_closed_its_quiet_rp
         await (message := await anext(messages)).ack()
         requests = message._stream.requests
         await wait_for(lambda: message._stream.requests > requests + 5, what="keepalives")
-
-
-async def test_consume_rpc_stays_open_with_an_old_member_that_does_not_support_keepalives(
-    broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Members of 0.2.0 do not know the field."""
-    monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
-    request = consume_stream.pb.ConsumeRequest
-
-    class OldMessages:
-        MessageRanges = consume_stream.pb.MessageRanges
-
-        @staticmethod
-        def ConsumeRequest(keepalive: bool, **fields: Any) -> Any:
-            return request(**fields)
-
-    monkeypatch.setattr(consume_stream, "pb", OldMessages)
-    monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.01)
-    await broker.publish("q", b"x")
-    message = await anext(broker.consume("q"))
-    stream = message._stream
-    await wait_for(lambda: stream.requests > 2 * consume_stream.SILENT_KEEPALIVES_MAX, what="many keepalives")
-    await message.ack()
 
 
 async def test_message_redelivered_on_the_same_consume_rpc_may_be_acked_twice(api: Api, broker: sybline.Broker) -> None:

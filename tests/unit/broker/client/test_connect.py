@@ -132,7 +132,7 @@ def test_client_certificate_without_tls_is_an_error() -> None:
 
 async def test_a_client_that_reaches_no_member_reports_whether_it_uses_tls() -> None:
     with pytest.raises(sybline.UnavailableError, match=r"no member completed the call in time, without TLS: .*refused"):
-        async with sybline.connect(f"127.0.0.1:{free_port()}", password="x", patience_s=0):
+        async with sybline.connect(f"127.0.0.1:{free_port()}", password="x", timeout=0):
             pass
 
 

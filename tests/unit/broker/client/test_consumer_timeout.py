@@ -9,9 +9,7 @@ import sybline.testing
 from sybline import Broker, limits
 from sybline.delivery import consumer as delivery
 from sybline.delivery import consumers
-from sybline.errors import MembersTooOld
 from sybline.state_machine.commands import RenewAll
-from tests.support.api_server import serving_api
 from tests.support.python_client import connect, renew
 from tests.support.tenants import put_policy
 from tests.support.waiting import wait_for
@@ -181,24 +179,8 @@ async def test_invalid_timeouts_are_rejected(broker: Broker):
         await anext(broker.consume("s", consumer_timeout=60))
 
 
-async def test_earlier_state_version_ignores_the_policy_over_grpc_and_rejects_a_consumers_own_timeout():
-    async with serving_api(version=6) as api, connect(api) as broker:
-        await broker.create_queue("q")
-        put_policy(api, {"consumer-timeout": 20_000})
-        await broker.publish("q", b"x")
-        async with broker.consume("q") as consumer:
-            await anext(consumer)
-            await hold(api, 60)
-            assert leased(api) == 1
-        api.log.error = MembersTooOld("member 2 knows version 6")
-        with pytest.raises(sybline.BrokerError) as raised:
-            await anext(broker.consume("q", consumer_timeout=60))
-        api.log.error = None
-        assert raised.value.reason == "MEMBERS_TOO_OLD"
-
-
 @pytest.mark.slow
-async def test_token_login_has_no_default_timeout_as_in_earlier_releases(tmp_path, monkeypatch):
+async def test_token_login_has_no_default_timeout(tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "LEASE_RENEWAL_MS_MAX", 40_000)
     async with serving_logins(tmp_path) as site:
         (path := tmp_path / "token").write_text(site.provider.token())

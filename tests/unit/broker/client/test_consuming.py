@@ -86,13 +86,13 @@ async def test_waiting_consumer_raises_when_its_queue_is_deleted(api: Api, broke
 async def test_a_message_reports_when_it_was_published_and_how_it_became_a_dead_letter(
     api: Api, broker: sybline.Broker
 ) -> None:
-    await broker.create_queue("work", retry_limit=2, dead_letters=True)
+    await broker.create_queue("work", max_attempts=2, dead_letters=True)
     began = api.clock.wall_ms() / 1000
     for body in (b"fails", b"is rejected"):
         await broker.publish("work", body, {"type": "order"})
     seen = []
     async with broker.consume("work", prefetch=1) as consumer:
-        for answer in (sybline.Message.give_back, sybline.Message.give_back, sybline.Message.reject):
+        for answer in (sybline.Message.nack, sybline.Message.nack, sybline.Message.reject):
             message = await anext(consumer)
             seen.append((message.body, message.failures, message.deliveries))
             assert message.dead_letter is None
@@ -116,9 +116,9 @@ async def test_message_nacked_with_a_delay_is_redelivered_after_the_delay_withou
     async with broker.consume("q", prefetch=4) as consumer:
         first, second, third = [await anext(consumer) for _ in range(3)]
         with pytest.raises(ValueError, match="delay must be from 0 to 604800 seconds"):
-            first.give_back(after_s=-1)
-        for message, after_s in ((third, 3), (first, 3), (second, 5)):
-            message.give_back(after_s=after_s)
+            first.nack(delay=-1)
+        for message, delay_s in ((third, 3), (first, 3), (second, 5)):
+            message.nack(delay=delay_s)
         await wait_for(lambda: api.log.machine.queue("q").delayed == 3, what="three messages wait")
         await broker.publish("q", b"4")
         seen = []
@@ -257,7 +257,7 @@ async def test_client_exit_while_handling_a_message_requeues_it_without_counting
                     sys.exit()
 
     async with asyncio.timeout(4 * WAIT_S), connect(api) as broker:
-        await broker.create_queue("q", retry_limit=5)
+        await broker.create_queue("q", max_attempts=5)
         await broker.publish("q", b"x")
         async with connect(api) as ending:
             await cancel_work(ending.consume("q"))

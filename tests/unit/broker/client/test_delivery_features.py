@@ -78,7 +78,7 @@ async def test_two_dead_letters_of_one_message_have_their_own_ids_and_histories(
             letter = pickle.loads(pickle.dumps(message.dead_letter))
             assert (message.body, message.id >> 62) == (b"x", copy_bit)
             assert [death[:3] for death in letter.deaths] == [(queue, "discarded", 1)]
-            assert len(letter) == 5  # Programs of release 0.2.0 may unpack it.
+            assert len(letter) == 5  # Programs may unpack it.
             await message.ack()
     assert (await broker.queue_info("dead")).ready == 0
 

@@ -6,11 +6,8 @@ from contextlib import suppress
 import pytest
 
 import sybline
-from sybline import limits
-from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
 from sybline.util.error_texts import split_error
-from sybline.v1 import mq_pb2
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import Api
 from tests.support.checkpoints import Checkpoint
 from tests.support.filter_model import call_as
 from tests.support.python_client import connect, total
@@ -90,29 +87,6 @@ async def test_exception_of_a_block_or_a_handler_is_sent_unless_that_is_turned_o
             await broker.consume("q", send_exceptions=sends).run(fail)
     await wait_for(lambda: total(api, "q-dlq") == 4, what="four dead letters")
     assert errors(api, "q-dlq") == [expected] * 4
-
-
-async def test_members_keep_the_budget_at_state_version_7(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ALL_ERRORS_BYTES_MAX", 1)
-    async with serving_api(version=7) as api, connect(api) as broker:
-        await broker.create_queue("q")
-        await broker.publish_many("q", [b"job"] * 3)
-        async with broker.consume("q", prefetch=3) as consumer:
-            for message, error in zip(await receive(consumer, 3), ("first", "second", ""), strict=True):
-                await message.nack(error=error, delay=60)
-        assert errors(api) == ["first", NOT_KEPT, ""]
-
-
-async def test_nack_with_an_error_works_without_it_before_state_version_7() -> None:
-    async with serving_api(version=6) as api, connect(api) as broker, api.client() as client:
-        await broker.create_queue("q", max_attempts=1, dead_letters=True)
-        await broker.publish_many("q", [b"job"] * 3)
-        [(fetched, _)] = await client.fetch("q", 1)
-        await client.call("Nack", mq_pb2.AckUpdate(queueName="q", id=fetched), more=(("syb-error", "lost"),))
-        async with broker.consume("q") as consumer:
-            await (await consumer.receive()).nack(error="lost")
-            await (await consumer.receive()).reject(error="lost")
-        assert errors(api, "q-dlq") == ["", "", ""]
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ from tests.support.waiting import wait_for
 
 def connect(*addresses: str, password: str = ADMIN_PASSWORD) -> sybline.Broker:
     access = Access(addresses, ADMIN, password)
-    return sybline.Broker(access, patience_s=WAIT_S, open_channel=Http2Channel)
+    return sybline.Broker(access, timeout=WAIT_S, open_channel=Http2Channel)
 
 
 async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(api: Api) -> None:

@@ -1,4 +1,4 @@
-"""What the package exports, and the names of version 0.2.0."""
+"""What the package exports."""
 
 import ast
 import copy
@@ -12,7 +12,6 @@ import pytest
 
 import sybline
 import sybline.testing
-from sybline.client import errors
 
 EXCEPTIONS = [name for name in dir(sybline) if name.endswith("Error")]
 
@@ -46,25 +45,6 @@ def _flags(error: Any) -> dict[str, bool]:
     return {"retryable": error.retryable, "outcome_unknown": error.outcome_unknown}
 
 
-def test_deprecated_api_names_still_work() -> None:
-    with sybline.testing.broker().blocking() as broker:
-        broker.create_queue("q", size=1, retry_limit=3)
-        broker.publish("q", b"x")
-        with pytest.raises(sybline.NotStored) as raised:
-            broker.publish("q", b"x")
-        assert raised.value.may_retry
-        assert broker.look_up("q").retry_limit == 3
-        messages = broker.consume("q")
-        next(messages).give_back(after_s=0.01)
-        assert next(messages).failures == 1
-        with pytest.raises(TypeError, match="size is the old name of max_messages"):
-            broker.create_queue("r", size=1, max_messages=2)
-    assert errors.Unavailable("text", "reason", may_retry=True).retryable
-    assert issubclass(sybline.AuthenticationError, sybline.LoginRefused)
-    assert issubclass(sybline.PermissionDeniedError, sybline.LoginRefused)
-    assert sybline.connect("a", password="x", patience_s=3)._timeout == 3
-
-
 def test_reprs_show_neither_passwords_nor_bodies() -> None:
     assert repr(sybline.connect("sybline://shop:secret@a")) == "<Broker shop@a:2221 disconnected>"
     with sybline.testing.broker().blocking() as broker:
@@ -73,7 +53,3 @@ def test_reprs_show_neither_passwords_nor_bodies() -> None:
         message = next(broker.consume("q"))
         assert repr(message) == f"<BlockingMessage id={message.id} bytes=6 deliveries=1>"
         assert repr(broker) == "<BlockingBroker test@memory:0 connected>"
-
-
-def test_old_queue_info_name_is_importable_from_its_old_module() -> None:
-    assert importlib.import_module("sybline.client.broker").QueueFacts is sybline.QueueInfo

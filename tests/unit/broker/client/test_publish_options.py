@@ -14,8 +14,6 @@ from sybline import limits
 from sybline.api.messaging import publish as publish_stream
 from sybline.client.publishing.frame import Frame
 from sybline.client.publishing.publish_options import DEFAULT_OPTIONS, PublishOptions, read_options
-from sybline.errors import MembersTooOld
-from sybline.service.validation import invalid
 from sybline.v1 import streams_pb2 as pb
 from tests.support.waiting import HANG_S
 
@@ -175,26 +173,3 @@ def test_removing_a_message_from_a_frame_keeps_the_options_of_the_others_aligned
     request = pb.PublishRequest.FromString(frame.request(b"p"))
     assert [(each.exchange, each.routing_key) for each in request.destinations] == [("e", "b"), ("", "b")]
     assert (request.bodies, request.groups, request.priorities) == (b"23", ["g", ""], [])
-
-
-@pytest.mark.parametrize(
-    "error",
-    [invalid("key_numbers", "there is no routing key of number {}", 0), MembersTooOld("member 2 is too old")],
-    ids=["an old member", "a new member beside an old one"],
-)
-async def test_cluster_of_an_older_release_rejects_only_messages_that_use_newer_publish_features(
-    broker: sybline.Broker, frames: Frames, error: Exception
-) -> None:
-    with pytest.raises(sybline.PublishError):  # A rejection says nothing about the version of the cluster.
-        await broker.publish("nowhere", b"x", delay=1)
-    frames.clear()
-    frames.error = error
-    sent: Any = [(b"1", {}), (b"late", {"delay": 1}), (b"2", {}), (b"", {}), (b"3", {"mandatory": False})] * 10
-    outcomes = await asyncio.gather(*(broker.publish("q", body, **each) for body, each in sent), return_exceptions=True)
-    assert [getattr(outcome, "reason", None) for outcome in outcomes[:5]] == [None, "MEMBERS_TOO_OLD"] * 2 + [None]
-    assert all(isinstance(each, sybline.PublishError) and "0.3.0" in str(each) for each in outcomes[1::5])
-    assert sum(bool(frame.destinations) for frame in frames) == 1
-    frames.error = None
-    await broker.publish("q", b"upgraded", ttl=60)
-    async with broker.consume("q") as consumer:
-        assert [(await anext(consumer)).body for _ in range(31)] == [b"1", b"2", b"3"] * 10 + [b"upgraded"]

@@ -215,7 +215,7 @@ async def test_use_from_another_event_loop_raises_instead_of_hanging(broker: syb
 
 
 async def test_client_with_a_wrong_password_attempts_one_login_per_publish(api: Api) -> None:
-    broker = sybline.connect(api.address, username=ADMIN, password="wrong", patience_s=WAIT_S)
+    broker = sybline.connect(api.address, username=ADMIN, password="wrong", timeout=WAIT_S)
     for _ in range(2):
         with pytest.raises(sybline.AccessError):
             await broker.publish("q", b"x")
@@ -227,7 +227,7 @@ async def test_client_with_a_wrong_password_attempts_one_login_per_publish(api: 
 async def test_concurrent_publishes_succeed_up_to_the_queue_limit_and_the_rest_get_queue_full(
     api: Api, broker: sybline.Broker
 ) -> None:
-    await broker.create_queue("small", size=10)
+    await broker.create_queue("small", max_messages=10)
     outcomes = await asyncio.gather(*(broker.publish("small", b"%d" % n) for n in range(25)), return_exceptions=True)
     assert [getattr(outcome, "reason", None) for outcome in outcomes] == [None] * 10 + ["QUEUE_FULL"] * 15
     assert total(api, "small") == 10
@@ -245,8 +245,10 @@ async def test_queue_count_limit_error_is_raised_without_retrying(
 async def test_publish_many_confirms_all_or_reports_the_failed_messages(api: Api, broker: sybline.Broker) -> None:
     await broker.publish_many("q", (b"%d" % number for number in range(3_000)))
     assert total(api) == 3_000
-    await broker.create_queue("small", size=2)
-    with pytest.raises(sybline.BatchPublishError, match="2 of 4 messages were not confirmed, the first at index 1") as told:
+    await broker.create_queue("small", max_messages=2)
+    with pytest.raises(
+        sybline.BatchPublishError, match="2 of 4 messages were not confirmed, the first at index 1"
+    ) as told:
         await broker.publish_many("small", [b"a", bytes(limits.BODY_BYTES_MAX + 1), b"c", b"d"])
     assert {place: error.reason for place, error in told.value.errors.items()} == {
         1: "INVALID_ARGUMENT",

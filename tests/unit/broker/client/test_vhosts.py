@@ -1,7 +1,6 @@
 """The Python client with virtual hosts, header routing and consumer priorities."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from typing import Any
 from urllib.parse import quote
 
@@ -10,9 +9,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline.client.connections.access import Access
-from sybline.client.connections.channels import open_channel
 from sybline.client.connections.http2 import Http2Channel
-from sybline.service import call
 from sybline.state_machine.commands import Policy, PutPolicy, PutVhost, VhostSettings
 from sybline.v1 import accounts_pb2
 from tests.support.api_server import Api
@@ -65,53 +62,6 @@ async def test_an_unknown_virtual_host_fails_the_connect_and_leaves_no_session(a
         await connect(api, "nowhere")
     assert (error.value.reason, error.value.retryable) == ("VHOST_NOT_FOUND", False)
     assert api.log.machine.session_count() == sessions
-
-
-async def test_virtual_host_is_verified_once_per_connection(api: Api) -> None:
-    async with connect(api) as tenant:
-        await tenant.create_queue("q")
-        await tenant.publish("q", b"")
-    assert api.metrics.started["/sybline.v1.Accounts/WhoAmI"] == 1
-
-
-class EarlierRelease:
-    """A channel to a member that ignores the metadata `syb-vhost`, and has no `WhoAmIResponse.vhost`."""
-
-    def __init__(self, address: str, access: Access) -> None:
-        self._channel = open_channel(address, access)
-        self.close, self.stream_stream = self._channel.close, self._channel.stream_stream
-
-    def unary_unary(self, path: str, **options: Any) -> Any:
-        if path.endswith("/WhoAmI"):
-            options["response_deserializer"] = lambda _: accounts_pb2.WhoAmIResponse(username=ADMIN)
-        method = self._channel.unary_unary(path, **options)
-        return lambda request, metadata, timeout: method(
-            request, metadata=[each for each in metadata if each[0] != call.VHOST_KEY], timeout=timeout
-        )
-
-
-@pytest.fixture
-async def unopened(api: Api) -> AsyncIterator[sybline.Broker]:
-    tenant = connect(api, channel=EarlierRelease)
-    yield tenant
-    await tenant.close()
-
-
-async def test_calls_to_a_virtual_host_fail_with_an_upgrade_hint_if_the_member_lacks_vhost_support(
-    broker: sybline.Broker, unopened: sybline.Broker
-) -> None:
-    for work in (unopened.delete_queue("q"), unopened.publish("q", b""), unopened.consume("q").receive()):
-        with pytest.raises(sybline.BrokerError, match=r"needs release 0\.4\.0") as error:
-            await work
-        assert error.value.reason == "MEMBERS_TOO_OLD"
-    assert (await broker.queue_info("q")).ready == 0
-
-
-@pytest.mark.parametrize("vhost", ["", "/"])
-async def test_the_default_virtual_host_works_with_earlier_releases(api: Api, vhost: str) -> None:
-    async with connect(api, vhost, EarlierRelease) as default:
-        await default.create_queue("q")
-    assert api.log.machine.queue("q") is not None
 
 
 def test_overlong_virtual_host_name_is_rejected_before_any_call() -> None:

@@ -32,7 +32,7 @@ async def test_in_memory_broker_rejects_overflow_unroutable_keys_and_conflicting
     None
 ):
     async with asyncio.timeout(WAIT_S), sybline.testing.broker() as broker:
-        await broker.create_queue("orders", size=2)
+        await broker.create_queue("orders", max_messages=2)
         await broker.publish("orders", b"1", {"type": "new"})
         await broker.publish("orders", b"2")
         for key, reason in (("orders", "QUEUE_FULL"), ("nowhere", "KEY_NOT_FOUND")):
@@ -40,10 +40,10 @@ async def test_in_memory_broker_rejects_overflow_unroutable_keys_and_conflicting
                 await broker.publish(key, b"3")
             assert refused.value.reason == reason
         with pytest.raises(sybline.BrokerError, match="max_messages 2"):
-            await broker.create_queue("orders", size=3)
+            await broker.create_queue("orders", max_messages=3)
         async with broker.consume("orders", prefetch=1) as messages:
             first = await anext(messages)
-            first.give_back()
+            first.nack()
             again = await anext(messages)
             assert (again.body, again.headers, first.failures, again.failures) == (b"1", {"type": "new"}, 0, 1)
         assert await broker.purge("orders") == 2

@@ -59,10 +59,6 @@ def _add_backup(commands: Any) -> None:
     )
     _add_backup_options(parser)
     actions = parser.add_subparsers(title="commands", metavar="[COMMAND]")
-    create = add_command(actions, "create", "the same as `sybline backup`, with the same options")
-    _add_backup_options(create)
-    for option in create._actions:  # A default would replace an option that is typed before `create`.
-        option.default = option.help = argparse.SUPPRESS
     _add_subcommands(actions)
 
 

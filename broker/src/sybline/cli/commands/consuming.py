@@ -54,7 +54,7 @@ def json_line(message: messaging_pb2.FetchedMessage) -> bytes:
 
 
 _FORMATS: Final = {
-    # Members of every release have GetMessages, which returns only bodies.
+    # GetMessages returns only bodies.
     "body": _ConsumeOutputFormat(
         "GetMessages",
         lambda queue, amount: mq_pb2.RequestMessageData(queueName=queue, amount=amount),

@@ -69,12 +69,8 @@ def _fields_as_json(arguments: Namespace) -> str:
     return json.dumps(dict(arguments.fields)) if arguments.fields else ""
 
 
-async def _call_exchanges_rpc(client: MemberClient, method: str, request: Any) -> Any:
-    return await client.call_version_gated(f"Exchanges.{method}", request)
-
-
 async def _list_all_pages(client: MemberClient, method: str, request: Any, found: Any) -> Any:
-    return await list_all(lambda _, page: _call_exchanges_rpc(client, method, page), method, request, found)
+    return await list_all(client.call_with_retries, f"Exchanges.{method}", request, found)
 
 
 @EXCHANGES.command("list", "list the exchanges that you may see", PREFIX)
@@ -112,7 +108,9 @@ def _describe_flags(exchange: pb.Exchange) -> str:
 
 @EXCHANGES.command("show", "show an exchange and its bindings", _NAME)
 async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
-    exchange = (await _call_exchanges_rpc(client, "GetExchange", pb.GetExchangeRequest(name=arguments.name))).exchange
+    exchange = (
+        await client.call_with_retries("Exchanges.GetExchange", pb.GetExchangeRequest(name=arguments.name))
+    ).exchange
     found = await _list_bindings(client, arguments.name, "")
     data = {"exchange": as_dict(exchange), "bindings": [as_dict(each) for each in found.bindings]}
     return CommandResult(data, f"{_describe_exchanges([exchange])}\n\n{_describe_bindings(found.bindings)}")
@@ -137,10 +135,8 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
         hash_header=arguments.hash_header,
         hash_property=arguments.hash_property,
     )
-    response = await _call_exchanges_rpc(client, "CreateExchange", request)
-    if not response.HasField("unchanged"):  # Members of earlier releases do not report it.
-        outcome = "exists"
-    elif not response.unchanged:
+    response = await client.call_with_retries("Exchanges.CreateExchange", request)
+    if not response.unchanged:
         outcome = "is declared" if arguments.name in PREDECLARED else "is created"
     elif client.has_lost_response:
         outcome = "exists; an attempt whose response was lost may have created it"
@@ -159,8 +155,8 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
 )
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     alternate = _read_alternate(arguments)
-    response = await _call_exchanges_rpc(
-        client, "UpdateExchange", pb.UpdateExchangeRequest(name=arguments.name, alternate=alternate)
+    response = await client.call_with_retries(
+        "Exchanges.UpdateExchange", pb.UpdateExchangeRequest(name=arguments.name, alternate=alternate)
     )
     has = f"the alternate {alternate}" if alternate else "no alternate"
     return CommandResult(response, f"exchange {arguments.name} has {has}")
@@ -229,7 +225,9 @@ def _describe_destination(binding: pb.Binding | pb.BindRequest | pb.UnbindReques
 )
 async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.BindRequest(**_read_binding(arguments))
-    return CommandResult(await _call_exchanges_rpc(client, "Bind", request), _describe_change(request, "is bound to"))
+    return CommandResult(
+        await client.call_with_retries("Exchanges.Bind", request), _describe_change(request, "is bound to")
+    )
 
 
 @EXCHANGES.command(
@@ -274,7 +272,7 @@ async def _trace_route(client: MemberClient, arguments: Namespace) -> CommandRes
     request = pb.TraceRouteRequest(
         exchange=arguments.name, routing_key=arguments.routing_key, headers=_fields_as_json(arguments)
     )
-    route = await _call_exchanges_rpc(client, "TraceRoute", request)
+    route = await client.call_with_retries("Exchanges.TraceRoute", request)
     return CommandResult(route, "\n".join([*map(_describe_hop, route.hops), route.summary]))
 
 

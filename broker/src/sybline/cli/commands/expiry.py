@@ -23,7 +23,7 @@ examples:
 
 @EXPIRY.command("show", "show whether expiry is suspended, and what it would delete")
 async def _show(client: MemberClient, _: Namespace) -> CommandResult:
-    found = await client.call_version_gated("GetExpiry", pb.GetExpiryRequest())
+    found = await client.call_with_retries("GetExpiry", pb.GetExpiryRequest())
     rows = [(each.vhost, each.queue, each.cause, f"{each.messages:,}") for each in found.queues]
     table = format_table([("VHOST", "QUEUE", "CAUSE", "MESSAGES"), *rows]) if rows else []
     state = (
@@ -38,5 +38,5 @@ async def _preview(client: MemberClient, arguments: Namespace) -> str:
 
 @EXPIRY.command("resume", "end the suspension", confirm="Let these messages expire?", preview=_preview)
 async def _resume(client: MemberClient, _: Namespace) -> CommandResult:
-    response = await client.call_version_gated("ResumeExpiry", pb.ResumeExpiryRequest())
+    response = await client.call_with_retries("ResumeExpiry", pb.ResumeExpiryRequest())
     return CommandResult(response, "expiry was not suspended" if response.unchanged else "expiry is resumed")

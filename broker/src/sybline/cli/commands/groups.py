@@ -36,7 +36,7 @@ async def change_group(client: MemberClient, arguments: Namespace, options: Queu
         raise UsageError(f"{BY_NAME[name].flags[0]} cannot be used with --{word}, which supports only {allowed}")
     change = pb.GroupException(group=arguments.group, options=options.specified())
     request = pb.ConfigureGroupsRequest(name=arguments.name, groups=[change])
-    response = await client.call_version_gated("Queues.ConfigureGroups", request)
+    response = await client.call_with_retries("Queues.ConfigureGroups", request)
     print_diagnostics(map(escape_controls, response.warnings), kind="warning: ")
     [group] = response.groups
     if options.specified().keys() != {"paused"}:
@@ -55,7 +55,7 @@ async def list_overrides(client: MemberClient, arguments: Namespace) -> CommandR
     """List the groups of a queue that are paused or have limits of their own."""
     request = pb.ListGroupExceptionsRequest(name=arguments.name)
     found = await list_all(
-        client.call_version_gated, "Queues.ListGroupExceptions", request, pb.ListGroupExceptionsResponse()
+        client.call_with_retries, "Queues.ListGroupExceptions", request, pb.ListGroupExceptionsResponse()
     )
     word = name_groups(await get_queue(client, arguments.name))
     rows = [_group_row(each, word) for each in found.groups]

@@ -44,7 +44,7 @@ async def set_identities(client: MemberClient, arguments: Namespace) -> CommandR
     )
     identities = [pb.Identity(issuer=issuer, subject=each) for issuer, subjects in given for each in subjects]
     request = pb.SetIdentitiesRequest(username=arguments.name, identities=identities)
-    response = await client.call_version_gated("Accounts.SetIdentities", request)
+    response = await client.call_with_retries("Accounts.SetIdentities", request)
     shown = f"the identities {', '.join(each.subject for each in identities)}" if identities else "no identities"
     return CommandResult(response, f"user {arguments.name} has {shown}")
 
@@ -64,7 +64,7 @@ def _read_token(arguments: Namespace) -> None:
 async def explain_token(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the permissions that a JWT would get, or why it is rejected. No session is opened."""
     request = pb.ExplainTokenRequest(token=arguments.explained)
-    found: pb.ExplainTokenResponse = await client.call_version_gated("Accounts.ExplainToken", request)
+    found: pb.ExplainTokenResponse = await client.call_with_retries("Accounts.ExplainToken", request)
     rows = [
         ("accepted", f"as {found.username}") if found.accepted else ("rejected", found.reason),
         ("issuer", found.identity.issuer),

@@ -15,7 +15,7 @@ _PRECISE_MS: Final = range(1_000, 120_000)  # Whole seconds or minutes would hid
 async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the figures of one queue, or of all, and what they lack."""
     request = pb.ListJobFiguresRequest(name=arguments.name, with_warnings=True)
-    response: pb.ListJobFiguresResponse = await client.call_version_gated("Queues.ListJobFigures", request)
+    response: pb.ListJobFiguresResponse = await client.call_with_retries("Queues.ListJobFigures", request)
     if not (response.queues or response.jobs):
         subject = f"queue {arguments.name} has no" if arguments.name else "no queue that you may peek at has"
         command = f"sybline queues update {format_queue_arguments(arguments, arguments.name or 'QUEUE')}"

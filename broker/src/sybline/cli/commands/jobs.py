@@ -19,7 +19,7 @@ from sybline.cli.commands.job_selection import (
 )
 from sybline.cli.commands.job_summary import summarise
 from sybline.cli.commands.queue_messages import format_queue_arguments, tabulate_counts
-from sybline.cli.commands.queue_texts import count_failures, format_time_until
+from sybline.cli.commands.queue_texts import format_time_until
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import (
     CommandResult,
@@ -113,7 +113,7 @@ def _describe_job(queue: str, job: pb.StoredMessage, *, now_ms: int) -> dict[str
         "AGE": format_duration(job.age_ms),
         "DUE": format_time_until(job.ready_at_ms, now_ms),
         "WORKER": job.running.worker,
-        "FAILURES": str(count_failures(job) or ""),
+        "FAILURES": str(job.failed_attempts or ""),
         "CALL": format_body_preview(job.call.encode() or job.body, _CELL_CHARACTERS),
         "ERROR": " at ".join([format_body_preview(job.error.encode(), _CELL_CHARACTERS), *job.frames[:1]]),
     }

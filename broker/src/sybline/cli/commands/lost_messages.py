@@ -13,7 +13,7 @@ _SHOWN_RANGES: Final = 5
 
 
 async def _fetch_lost_messages(client: MemberClient) -> pb.ListLostMessagesResponse:
-    listed: pb.ListLostMessagesResponse = await client.call_version_gated(
+    listed: pb.ListLostMessagesResponse = await client.call_with_retries(
         "ListLostMessages", pb.ListLostMessagesRequest()
     )
     return listed
@@ -48,7 +48,7 @@ async def _list_or_discard(client: MemberClient, arguments: Namespace) -> Comman
         return CommandResult(listed, _format_lost_messages(listed))
     if not listed.queues:
         return CommandResult(pb.DiscardLostMessagesResponse(), _format_lost_messages(listed))
-    done = await client.call_version_gated(
+    done = await client.call_with_retries(
         "DiscardLostMessages", pb.DiscardLostMessagesRequest(fingerprint=listed.fingerprint)
     )
     return CommandResult(done, f"discarded {format_count(done.messages, 'message')}")

@@ -55,15 +55,8 @@ def _format_cluster_summary(view: admin.Membership) -> str:
     leader = f"leader {view.leader}" if view.leader else "no leader is known"
     source = "confirmed by a quorum" if view.confirmed else f"local view of member {view.observer}"
     line = f"configuration {view.configuration.version}{pending}, term {view.term}, {leader}, {source}"
-    return line + _describe_state_version(view)
-
-
-def _describe_state_version(view: admin.Membership) -> str:
-    """Describe the version of the replicated state, unless the member is too old to report it."""
-    if not view.state_version:
-        return ""
     because = view.state_version_held_back_because
-    return f", state version {view.state_version}{f' ({because})' if because else ''}"
+    return f"{line}, state version {view.state_version}{f' ({because})' if because else ''}"
 
 
 def _member_row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
@@ -112,7 +105,7 @@ def format_status(status: admin.MemberStatusResponse) -> str:
         *(("token logins", f"cannot refresh the keys: {each}") for each in status.issuer_problems),
         ("settings", _format_reload_status(status)),
         ("version", status.version),
-        ("gRPC engine", status.grpc_engine or "grpcio"),  # Earlier releases have no other.
+        ("gRPC engine", status.grpc_engine),
         ("term", f"{status.term}, {f'leader {status.leader}' if status.leader else 'no leader'}"),
         (
             "log",

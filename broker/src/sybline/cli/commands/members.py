@@ -8,7 +8,7 @@ configuration shows whether the change was made.
 import argparse
 import asyncio
 import sys
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -60,7 +60,7 @@ _VERSION: Final = argument(
 
 
 class _MemberCommandGroup:
-    """Like `CommandGroup`, but the commands also accept --json and abbreviated options, for backward compatibility."""
+    """Like `CommandGroup`, but each command has its own default timeout, and some work without a leader."""
 
     def __init__(self) -> None:
         self._commands: list[Callable[[Any], None]] = []
@@ -70,7 +70,6 @@ class _MemberCommandGroup:
         name: str,
         text: str,
         *arguments: AddArguments,
-        aliases: Sequence[str] = (),
         wait_s: float = _WAIT_S,
         may_watch: bool = False,
     ) -> Callable[[_Work], _Work]:
@@ -78,8 +77,8 @@ class _MemberCommandGroup:
 
         def declare(work: _Work) -> _Work:
             def add_to(actions: Any) -> None:
-                parser = add_command(actions, name, text, aliases=aliases, allow_abbrev=True)
-                add_output_arguments(parser, may_watch=may_watch, has_json_flag=True)
+                parser = add_command(actions, name, text)
+                add_output_arguments(parser, may_watch=may_watch)
                 add_client_arguments(parser, timeout_s=wait_s)
                 parser.set_defaults(run=_run, action=name, work=work)
                 for add in arguments:
@@ -236,7 +235,6 @@ async def _may_stop(session: _MembersCommandContext) -> CommandResult:
     argument("--learner", action="store_true", help="add it as a learner, and do not promote it"),
     _VERSION,
     wait_s=_ADD_WAIT_S,
-    aliases=["create"],
 )
 async def _add(session: _MembersCommandContext) -> CommandResult:
     """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
@@ -367,7 +365,6 @@ async def _promote(session: _MembersCommandContext) -> CommandResult:
     argument("--yes", action="store_true", help="do not ask for confirmation of --force"),
     argument("--drain", action="store_true", help="first let the jobs of its AMQP workers end, within --timeout"),
     _VERSION,
-    aliases=["delete"],
 )
 async def _remove(session: _MembersCommandContext) -> CommandResult:
     arguments = session.arguments
@@ -385,7 +382,7 @@ async def _remove(session: _MembersCommandContext) -> CommandResult:
 async def _drain(session: _MembersCommandContext, member: int) -> None:
     """Wait until a member has closed its AMQP connections, or raise CommandFailed."""
     request, reported = admin.DrainMemberRequest(id=member), 0
-    while left := (await session.client.call_version_gated("DrainMember", request)).connections:
+    while left := (await session.client.call_with_retries("DrainMember", request)).connections:
         if left != reported:
             session.print_progress(f"member {member} is draining; AMQP connections left: {left:,}")
             reported = left

@@ -36,7 +36,7 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
     for each in fields:
         default = "unchanged" if is_change else _describe_default(each)
         group.add_argument(
-            *each.flags,
+            each.flags[0],
             *_JOB_FLAGS.get(each.name, ()),
             dest=each.name,
             help=f"{each.help} (default: {default})",

@@ -37,7 +37,7 @@ def _policy_kind_label(*, is_operator: bool) -> str:
 
 @POLICIES.command("list", "list the policies and operator policies")
 async def _list(client: MemberClient, _: Namespace) -> CommandResult:
-    listed = await client.call_version_gated("Vhosts.ListPolicies", pb.ListPoliciesRequest())
+    listed = await client.call_with_retries("Vhosts.ListPolicies", pb.ListPoliciesRequest())
     rows = [
         (
             f"{each.name}{' (operator)' * each.operator}",
@@ -84,7 +84,7 @@ def _comparable_policy_fields(policy: pb.Policy) -> tuple[object, ...]:
 @POLICIES.command("create", "create a policy; succeeds if it exists with the same settings", *_DEFINITION)
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     wanted = _read_policy(arguments)
-    for each in (await client.call_version_gated("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
+    for each in (await client.call_with_retries("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
         if (each.name, each.operator) == (wanted.name, wanted.operator) and _comparable_policy_fields(
             each
         ) != _comparable_policy_fields(wanted):
@@ -100,7 +100,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.dry_run:
         return await dry_run(client, put_policy=request)
     await print_change_preview(client, put_policy=request)
-    await client.call_version_gated("Vhosts.PutPolicy", request)
+    await client.call_with_retries("Vhosts.PutPolicy", request)
     definition = json.loads(policy.definition)
     print_diagnostics(ack_preconditions(key for key, value in definition.items() if value), kind="note: ")
     print_diagnostics(unit_warnings(definition), kind="warning: ")

@@ -20,7 +20,7 @@ _METHOD: Final = "Vhosts.ApplyChanges"
 
 async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
     """Preview one change without applying it. `change` is one field of TopologyChange, such as `put_policy=…`."""
-    preview = await client.call_version_gated(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
+    preview = await client.call_with_retries(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
     lines = [*(each.text for each in preview.policies), *(describe_losses(preview) or ["no message is deleted"])]
     return CommandResult(preview, "\n".join([*map(escape_controls, lines), "This was a dry run; nothing was changed."]))
 
@@ -32,6 +32,6 @@ async def print_change_preview(client: MemberClient, **change: Any) -> None:
     except CallFailed as error:
         if error.code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
             raise
-        return  # A member of an earlier release cannot count, and the change itself reports any other error.
+        return  # The change itself reports any other error.
     print_diagnostics(escape_controls(each.text) for each in preview.policies)
     print_diagnostics(map(escape_controls, describe_losses(preview)), kind="warning: ")

@@ -30,14 +30,14 @@ def _describe_size(counts: pb.QueueCounts) -> str:
 
 
 def _count_deletable(counts: pb.QueueCounts, arguments: Namespace) -> int:
-    return count_messages(counts) - (0 if arguments.leased else counts.leased)
+    return count_messages(counts) - (0 if arguments.unacked else counts.leased)
 
 
 def _read_purge_filter(arguments: Namespace) -> pb.MessageFilter | None:
     wanted = read_filter(arguments)
     check_ids_stand_alone(arguments)
     is_unacked = wanted.session or pb.MESSAGE_STATE_LEASED in wanted.states or wanted.job_state == "running"
-    if is_unacked and not arguments.leased:
+    if is_unacked and not arguments.unacked:
         raise UsageError("the filter selects unacked messages; add --unacked to delete them")
     return wanted if list_conditions(wanted) else None
 
@@ -54,21 +54,21 @@ async def preview_purge(client: MemberClient, arguments: Namespace) -> str | Non
         return _describe_size(queue.counts) + most
     counts = await Jobs(client, arguments).count(arguments.name, wanted, ["state"])
     unacked = counts.values["state"]["unacked"]
-    staying = 0 if arguments.leased else unacked
+    staying = 0 if arguments.unacked else unacked
     arguments.counted = Counted(counts.matched - staying, counts.first_cursor)
-    held = f", of which {unacked:,} are unacked{'' if arguments.leased else ' and stay'}" if unacked else ""
+    held = f", of which {unacked:,} are unacked{'' if arguments.unacked else ' and stay'}" if unacked else ""
     return f"Messages that match: {counts.matched:,}{held}. {most}" if counts.matched else None
 
 
 async def _mark_tail(client: MemberClient, name: str) -> str:
-    """Return a cursor that spares later messages, or "" if the user may not peek or the member is too old."""
+    """Return a cursor that spares later messages, or "" if the user may not peek."""
     nothing = pb.MessageFilter(states=[pb.MESSAGE_STATE_RETAINED])  # So the scan has nothing to visit.
     try:
         response = await client.call_with_retries(
             "Queues.CountMessages", pb.CountMessagesRequest(name=name, filter=nothing)
         )
     except CallFailed as error:
-        if error.code.name not in ("PERMISSION_DENIED", "UNIMPLEMENTED"):
+        if error.code.name != "PERMISSION_DENIED":
             raise
         return ""
     return str(response.progress.first_cursor)
@@ -88,8 +88,8 @@ async def _purge_in_steps(
     client: MemberClient, arguments: Namespace, wanted: pb.MessageFilter | None, most: int | None, *, decode: bool
 ) -> pb.PurgeMatchingResponse:
     jobs, (_, cursor) = Jobs(client, arguments), read_limit(arguments)
-    done = await jobs.delete(arguments.name, wanted, most, unacked=arguments.leased, decode=decode, cursor=cursor)
-    if arguments.leased and done.purged:
+    done = await jobs.delete(arguments.name, wanted, most, unacked=arguments.unacked, decode=decode, cursor=cursor)
+    if arguments.unacked and done.purged:
         print_diagnostics([JOB_MAY_RUN], kind="note: ")
     return done
 
@@ -110,7 +110,7 @@ async def _purge_matching(
     done = await _purge_in_steps(client, arguments, wanted, most, decode=is_confirmed)
     if is_confirmed:
         left = await Jobs(client, arguments).count(arguments.name, wanted, ["state"])
-        if not arguments.leased:  # The purge may have stopped before it met them.
+        if not arguments.unacked:  # The purge may have stopped before it met them.
             done.kept = left.values["state"]["unacked"]
         note_others(left.matched - done.kept)
     if done.kept_encoded:
@@ -118,25 +118,23 @@ async def _purge_matching(
         print_diagnostics(
             [f"{text}; to delete them, add --count {done.kept_encoded} or leave out --yes"], kind="warning: "
         )
-    why = "a consumer has taken it meanwhile" if arguments.leased and wanted.states else _why_kept(arguments)
+    why = _why_kept(arguments)
     kept = f"\n{format_count(done.kept, 'matching message')} kept: {why}" if done.kept else ""
     shown = {"purged": done.purged, "kept": done.kept}
     return CommandResult(shown, describe_purged(client, done.purged) + kept, status=int(bool(kept)))
 
 
 def _why_kept(arguments: Namespace) -> str:
-    return (
-        "some members are too old to delete it in its state"
-        if arguments.leased
-        else "add --unacked if a consumer has it"
-    )
+    return "a consumer has taken it meanwhile" if arguments.unacked else "add --unacked if a consumer has it"
 
 
 async def _purge_at_once(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
+    request = pb.PurgeQueueRequest(
+        name=arguments.name, ids=arguments.id, leased=arguments.unacked, all=not arguments.id
+    )
     response = await client.call("Queues.PurgeQueue", request)
     lines = [f"{format_count(response.purged, 'message')} deleted"]
-    if arguments.leased and response.purged:
+    if arguments.unacked and response.purged:
         print_diagnostics([JOB_MAY_RUN], kind="note: ")
     lines += [f"message {each} is still in the queue: {_why_kept(arguments)}" for each in response.kept_ids]
     if (missing := len(set(arguments.id)) - response.purged - len(response.kept_ids)) > 0:

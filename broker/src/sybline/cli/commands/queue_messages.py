@@ -1,6 +1,6 @@
 """`sybline queues peek`, `count` and `redrive`.
 
-With a filter, they use only the methods that scan. An older member does not have those, so it cannot ignore the filter.
+With a filter, they use only the methods that scan.
 """
 
 import sys
@@ -24,7 +24,6 @@ from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
 _REDRIVE_BATCH: Final = 5_000  # A member moves this many in less than a second.
-_ERROR_GROUPS: Final = ("cause", "error_type")  # Members before release 0.9.0 know only the second.
 _EXAMPLE_CHARACTERS: Final = 100
 _REDRIVABLE: Final = (pb.MESSAGE_STATE_READY, pb.MESSAGE_STATE_BLOCKED)
 
@@ -121,7 +120,7 @@ def tabulate_counts(
         name = names.get(field, field)
         top = sorted(values.items(), key=lambda each: (-each[1], each[0]))[:most]
         others, cut = values.total() - sum(messages for _, messages in top), counts.cut[field]
-        examples = counts.examples if field in _ERROR_GROUPS else {}
+        examples = counts.examples if field in ("cause", "error_type") else {}
         shown = [
             {"value": value, f"{noun}s": messages} | ({"example": examples[value]} if value in examples else {})
             for value, messages in top
@@ -202,15 +201,13 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     return CommandResult({"moved": done.moved, "kept": done.kept}, text, status=int(done.kept > 0))
 
 
-async def _redrive_oldest(
-    client: MemberClient, arguments: Namespace, queue: pb.Queue, reason: str = ""
-) -> CommandResult:
+async def _redrive_oldest(client: MemberClient, arguments: Namespace, queue: pb.Queue) -> CommandResult:
     """Move at most as many as were ready at the start, or a consumer that rejects them would keep this running."""
     ready = queue.counts.ready
     if queue.routing_keys and queue.counts.dead_letters:  # Behind an exchange, it may have other messages too.
         ready = min(ready, queue.counts.dead_letters)
     wanted, done = min(arguments.count or ready, ready), pb.RedriveMessagesResponse()
-    request = pb.RedriveMessagesRequest(name=queue.name, ids=arguments.id, target=arguments.to, reason=reason)
+    request = pb.RedriveMessagesRequest(name=queue.name, ids=arguments.id, target=arguments.to)
 
     async def move_batch() -> bool:
         request.count = min(wanted - done.moved, _REDRIVE_BATCH)

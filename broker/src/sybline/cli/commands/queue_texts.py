@@ -229,7 +229,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int, group_title
         "AGE": format_duration(message.age_ms),
         "WORKER": message.running.worker,
         "RUNNING": format_duration(max(0, now_ms - message.running.since_ms)) if message.running.since_ms else "",
-        "FAILED": str(count_failures(message)),
+        "FAILED": str(message.failed_attempts),
         "REASON": _describe_dead_letter_reasons(message),
         "ERROR": format_body_preview(message.error.encode(), _BODY_CHARACTERS),
         "RAISED AT": message.frames[0] if message.job and message.frames else "",
@@ -243,14 +243,8 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int, group_title
     }
 
 
-def count_failures(message: pb.StoredMessage) -> int:
-    """Return the failed attempts of a job. A member before release 0.9.0 reports only those of its last message."""
-    letter = message.dead_letter
-    return message.failed_attempts or (letter.failures + (letter.reason == "discarded")) or message.failures
-
-
 def _describe_dead_letter_reasons(message: pb.StoredMessage) -> str:
-    """Return a message's dead-letter reasons, latest first. Members of release 0.2.0 report only the latest."""
+    """Return a message's dead-letter reasons, latest first."""
     if not message.HasField("dead_letter"):
         return "-"
     letter = message.dead_letter

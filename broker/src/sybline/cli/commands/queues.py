@@ -6,8 +6,6 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
 
-from google.protobuf.message import Message
-
 from sybline.cli.arguments import UsageError, integer_parser, print_diagnostics, require_utf8
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands import job_figures, job_history, job_page, purging, queue_messages, waiting_jobs
@@ -27,18 +25,11 @@ from sybline.cli.commands.stream_flags import position_flag_kwargs
 from sybline.cli.commands.stream_reading import replay
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, as_dict
-from sybline.client.declarations import (
-    OPTION_METHODS,
-    build_definition,
-    plan_declaration,
-    update_limits,
-    update_queue,
-)
+from sybline.client.declarations import build_declaration
 from sybline.client.job_views.queues import name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import (
     FIELDS,
-    LIMITS,
     InvalidOption,
     QueueOptions,
     count_messages,
@@ -46,7 +37,6 @@ from sybline.queue_options import (
 )
 from sybline.queue_options.advice import ack_preconditions
 from sybline.util.text import escape_controls, format_count
-from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
 
 QUEUES: Final = CommandGroup("""\
@@ -93,11 +83,11 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 async def _list_largest_groups(client: MemberClient, name: str) -> pb.ListGroupsResponse | None:
-    """Return None if the user may not peek, or the member is too old. The rest of `show` needs neither."""
+    """Return None if the user may not peek, which the rest of `show` does not need."""
     try:
         largest: pb.ListGroupsResponse = await client.call("Queues.ListGroups", pb.ListGroupsRequest(name=name))
     except CallFailed as error:
-        if error.code.name not in ("PERMISSION_DENIED", "UNIMPLEMENTED"):
+        if error.code.name != "PERMISSION_DENIED":
             print_diagnostics([f"the largest groups are not shown: {error}"], kind="warning: ")
         return None
     return largest
@@ -130,25 +120,19 @@ async def _list_largest_groups(client: MemberClient, name: str) -> pb.ListGroups
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a queue. Omitted options get their defaults, or keep their values if the queue exists."""
-    response = await _call_and_print_option_warnings(client, *await _plan_creation(client, arguments))
+    options = _read_options(arguments)
+    request = build_declaration(
+        arguments.name,
+        arguments.routing_key,
+        options,
+        dead_letters=arguments.dead_letters,
+        queue_type=arguments.type,
+        arguments=arguments.arguments,
+    )
+    queue = await _call_and_print_warnings(client, "Queues.DefineQueue", request)
     declared = (name.removeprefix("x-") for name, value in (arguments.arguments or {}).items() if value)
-    _print_ack_preconditions(_read_options(arguments), *declared)
-    return CommandResult(response.queue, describe_queue(response.queue))
-
-
-async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[str, Message]:
-    name, keys, options, defaults = arguments.name, arguments.routing_key, _read_options(arguments), None
-    if arguments.type or arguments.arguments:
-        definition = build_definition(arguments.type, arguments.arguments, options, QueueOptions())
-        return "Queues.DefineQueue", pb.DefineQueueRequest(
-            name=name, routing_keys=keys, definition=definition, dead_letters=arguments.dead_letters
-        )
-    if (
-        options.specified() and not options.non_limit_options()
-    ):  # members of release 0.2.0 do not fill in the other limits
-        listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
-        defaults = QueueOptions.from_settings({setting.name: setting.value for setting in listed.settings})
-    return plan_declaration(name, keys, options, dead_letters=arguments.dead_letters, defaults=defaults)
+    _print_ack_preconditions(options, *declared)
+    return CommandResult(queue, describe_queue(queue))
 
 
 @QUEUES.command(
@@ -182,10 +166,7 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.dry_run:
         return await dry_run(client, configure_queue=request)
     await print_change_preview(client, configure_queue=request)
-    try:
-        queue = await update_queue(partial(_call_and_print_option_warnings, client), arguments.name, options)
-    except InvalidOption as error:
-        raise CommandFailed(str(error)) from error
+    queue = await _call_and_print_warnings(client, "Queues.ConfigureQueue", request)
     _print_ack_preconditions(options)
     return CommandResult(queue, describe_queue(queue))
 
@@ -208,25 +189,12 @@ def _print_ack_preconditions(options: QueueOptions, *declared: str, for_tenant: 
     print_diagnostics(notes, kind="note: ")
 
 
-@QUEUES.command(
-    "set-limits", "like update, for the limits only", _NAME, partial(add_option_flags, fields=LIMITS, is_change=True)
-)
-async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Update only the queue limits given as flags, as release 0.2.0 did."""
-    queue = await get_queue(client, arguments.name)
-    options = _read_options(arguments)
-    await print_change_preview(client, configure_queue={"name": arguments.name, "options": options.specified()})
-    queue = await update_limits(client.call_with_retries, queue, options)
-    return CommandResult(queue, describe_queue(queue))
-
-
 @QUEUES.command("pause", "stop the deliveries of a queue or a tenant; publishes and acks go on", _NAME, add_group_flag)
 async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.group is not None:
         return await change_group(client, arguments, QueueOptions(paused=True))
-    queue = await update_queue(
-        partial(_call_and_print_option_warnings, client), arguments.name, QueueOptions(paused=True)
-    )
+    request = pb.ConfigureQueueRequest(name=arguments.name, options={"paused": True})
+    queue = await _call_and_print_warnings(client, "Queues.ConfigureQueue", request)
     unacked = f"; consumers still hold {format_count(queue.counts.leased, 'message')}" if queue.counts.leased else ""
     return CommandResult(queue, f"queue {queue.name} is paused{unacked}")
 
@@ -235,7 +203,8 @@ async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.group is not None:
         return await change_group(client, arguments, QueueOptions(paused=False))
-    queue = await update_queue(client.call_version_gated, arguments.name, QueueOptions(paused=False))
+    request = pb.ConfigureQueueRequest(name=arguments.name, options={"paused": False})
+    queue = (await client.call_with_retries("Queues.ConfigureQueue", request)).queue
     if source := queue.option_sources.get("paused"):
         name = queue.policy if source == "policy" else queue.operator_policy
         raise CommandFailed(
@@ -250,7 +219,6 @@ QUEUES.command(
     "overrides",
     "list the tenants, or groups, that are paused or have limits of their own",
     _NAME,
-    aliases=["exceptions"],
 )(list_overrides)
 
 
@@ -262,12 +230,11 @@ def _read_options(arguments: Namespace) -> QueueOptions:
         raise UsageError(str(error)) from error
 
 
-async def _call_and_print_option_warnings(client: MemberClient, method: str, request: object) -> Any:
-    if method not in OPTION_METHODS:
-        return await client.call_with_retries(method, request)
-    response = await client.call_version_gated(method, request)
+async def _call_and_print_warnings(client: MemberClient, method: str, request: object) -> pb.Queue:
+    response = await client.call_with_retries(method, request)
     print_diagnostics(map(escape_controls, response.warnings), kind="warning: ")
-    return response
+    queue: pb.Queue = response.queue
+    return queue
 
 
 @QUEUES.command(
@@ -363,7 +330,7 @@ QUEUES.command(
     "delete the messages of a queue, or those that match a filter",
     _NAME,
     _IDS,
-    argument("--unacked", "--leased", dest="leased", action="store_true", help="also delete unacked messages"),
+    argument("--unacked", action="store_true", help="also delete unacked messages"),
     argument("--count", type=integer_parser(1), default=0, help="maximum number of messages to delete"),
     add_filter_flags,
     _add_count_default,
@@ -407,7 +374,7 @@ async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:
     preview=_preview_trim,
 )
 async def _trim(client: MemberClient, arguments: Namespace) -> CommandResult:
-    response = await client.call_version_gated("Queues.TrimStream", pb.TrimStreamRequest(name=arguments.name))
+    response = await client.call_with_retries("Queues.TrimStream", pb.TrimStreamRequest(name=arguments.name))
     return CommandResult(response, f"{format_count(response.trimmed, 'message')} deleted")
 
 

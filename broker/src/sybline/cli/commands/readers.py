@@ -23,7 +23,7 @@ _READER: Final = argument("reader", metavar="READER")
 
 @READERS.command("list", "list the named readers of a stream, with their lag", _STREAM)
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
-    listed = await client.call_version_gated("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
+    listed = await client.call_with_retries("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
     rows = [
         (
             each.name,
@@ -47,13 +47,13 @@ async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     argument("--from", dest="start", required=True, **position_flag_kwargs("where it starts")),
 )
 async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
-    listed = await client.call_version_gated("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
+    listed = await client.call_with_retries("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
     for each in listed.readers:
         if each.name == arguments.reader:
             text = f"reader {each.name} exists, and stays at offset {each.offset}; `sybline readers reset` moves it"
             return CommandResult(pb.ResetReaderResponse(offset=each.offset), text)
     request = pb.ResetReaderRequest(name=arguments.name, reader=arguments.reader, start=arguments.start, create=True)
-    response = await client.call_version_gated("Queues.ResetReader", request)
+    response = await client.call_with_retries("Queues.ResetReader", request)
     return CommandResult(response, f"reader {request.reader} starts at offset {response.offset}")
 
 
@@ -66,7 +66,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
 )
 async def _reset(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ResetReaderRequest(name=arguments.name, reader=arguments.reader, start=arguments.to)
-    response = await client.call_version_gated("Queues.ResetReader", request)
+    response = await client.call_with_retries("Queues.ResetReader", request)
     return CommandResult(response, f"reader {request.reader} continues at offset {response.offset}")
 
 

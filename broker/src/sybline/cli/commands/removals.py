@@ -10,7 +10,7 @@ async def delete_if_exists(
     client: MemberClient, method: str, request: Any, *, done: str, missing: str
 ) -> CommandResult:
     """Call a delete RPC. The result's text is `done`, or starts with `missing` if there was nothing to delete."""
-    response = await client.call_version_gated(method, request)
+    response = await client.call_with_retries(method, request)
     if not response.unchanged:
         return CommandResult(response, done)
     effect = (

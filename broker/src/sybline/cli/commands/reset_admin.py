@@ -81,7 +81,7 @@ def run(arguments: argparse.Namespace) -> int:
     if not is_done:
         text = (
             f"the member has not confirmed the reset within {arguments.timeout:g} s, so the request is withdrawn: it "
-            "must run release 0.7.0 or newer and have a leader; see administrator_not_reset in its log"
+            "must be running and have a leader; see administrator_not_reset in its log"
         )
         print_diagnostics([text])
         return 1

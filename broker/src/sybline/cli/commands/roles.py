@@ -8,7 +8,6 @@ from sybline.cli.arguments import parse_text
 from sybline.cli.command_groups import PREFIX, AddArguments, AdminCommand, CommandGroup, argument, repeatable
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
-from sybline.client.connections.vhosts import USUAL_DEFAULT_VHOST
 from sybline.client.listing import list_all
 from sybline.state_machine.permissions.actions import OPERATIONS
 from sybline.util.text import format_count
@@ -169,7 +168,7 @@ def _describe_connection(session: pb.Session) -> str:
     source = f"{connection.protocol.upper()} {connection.address}"
     if connection.session != session.id:
         return f"consumer of {source}"
-    vhost = "" if connection.vhost in ("", USUAL_DEFAULT_VHOST) else f" in {connection.vhost}"
+    vhost = "" if connection.vhost in ("", "/") else f" in {connection.vhost}"
     return f"{source} at {connection.member}{vhost}" + (
         f" ({connection.client_name})" if connection.client_name else ""
     )
@@ -180,7 +179,6 @@ def _describe_connection(session: pb.Session) -> str:
     "end the sessions of a user",
     argument("name", metavar="USER"),
     argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it"),
-    aliases=["delete"],
     confirm="End sessions of user {name}?",
 )
 async def _end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from sybline.cli.arguments import print_diagnostics
-from sybline.cli.member_client import CallFailed, MemberClient, MemberTooOld
+from sybline.cli.member_client import CallFailed, MemberClient
 from sybline.cli.signals import run_shielded
 from sybline.client.job_views.operations import JobOperations
 from sybline.client.job_views.scans import Scan, Take
@@ -64,15 +64,16 @@ class Jobs(JobOperations):
     async def call(self, method: str, request: Any) -> Any:
         self.client.extend_deadline(self.arguments.timeout)
         if isinstance(request, pb.PurgeMatchingRequest | pb.RunMatchingRequest) and request.count:
-            return await self.client.call_version_gated(method, request, repeated_for_s=0)  # A retry would change more.
-        return await self.client.call_version_gated(method, request, at_most_once=method.endswith("Matching"))
+            return await self.client.call_with_retries(method, request, repeated_for_s=0)  # A retry would change more.
+        if method.endswith("Matching"):
+            return await self.client.call_at_most_once(method, request)
+        return await self.client.call_with_retries(method, request)
 
     def is_unsearchable(self, error: Exception) -> bool:
         codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND
-        return isinstance(error, MemberTooOld) or (isinstance(error, CallFailed) and error.code in codes)
+        return isinstance(error, CallFailed) and error.code in codes
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
-        """A change raises MemberTooOld only before it has changed anything, so its caller may try an older method."""
         is_change, progress = scan.method.endswith("Matching"), scan.total.progress
 
         def describe() -> str:

@@ -31,7 +31,7 @@ _HEAD: Final = ("QUEUE", "SCHEDULE", "LAST SENT", "NEXT RUN", "RUNS", "SKIPPED",
 )
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ListSchedulesRequest(name=arguments.name)
-    listed = await list_all(client.call_version_gated, "Queues.ListSchedules", request, pb.ListSchedulesResponse())
+    listed = await list_all(client.call_with_retries, "Queues.ListSchedules", request, pb.ListSchedulesResponse())
     table = format_table([_HEAD, *map(_describe, listed.schedules)])
     return CommandResult(listed, "\n".join(table) if listed.schedules else "no schedules")
 
@@ -70,7 +70,7 @@ async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 async def _configure(client: MemberClient, arguments: Namespace, result: str, *, paused: bool) -> CommandResult:
     request = pb.ConfigureScheduleRequest(name=arguments.name, schedule=arguments.schedule, paused=paused)
-    response = await client.call_version_gated("Queues.ConfigureSchedule", request)
+    response = await client.call_with_retries("Queues.ConfigureSchedule", request)
     return CommandResult(response, escape_controls(f"schedule {request.schedule} {result}"))
 
 

@@ -104,7 +104,7 @@ async def _replay_batch(
     client: MemberClient, request: queues_pb2.ReplayStreamRequest, total: queues_pb2.ReplayStreamResponse
 ) -> None:
     """Replay one batch, add its count to `total`, and move `request` on to the next batch."""
-    done = await client.call_version_gated("Queues.ReplayStream", request)
+    done = await client.call_with_retries("Queues.ReplayStream", request)
     if request.start.isdigit() and (missed := done.next_offset - done.replayed - int(request.start)) > 0:
         _warn_of_skipped_messages(missed)
     total.replayed += done.replayed

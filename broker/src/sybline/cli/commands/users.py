@@ -13,7 +13,6 @@ from sybline.cli.credentials import load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
 from sybline.cli.prompts import ask_new_password
-from sybline.client.connections.vhosts import USUAL_DEFAULT_VHOST
 from sybline.client.listing import list_all
 from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
 from sybline.conventions.role_names import per_user_role_name
@@ -138,7 +137,6 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
     argument("--without-password", action="store_true", help="it logs in only by a token or a certificate"),
     repeatable("--role", help="role to assign; repeatable"),
     *_PERMISSIONS,
-    aliases=["add"],
 )
 async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a user with its roles. The permissions of its other flags go into a personal role."""
@@ -197,8 +195,6 @@ async def _create_personal_role(client: MemberClient, arguments: Namespace) -> t
 async def _personal_role_name(client: MemberClient, user: str) -> str:
     """Return the name of a user's personal role. Roles are global, so the name differs for each virtual host."""
     name = client.access.vhost
-    if name == USUAL_DEFAULT_VHOST and not (await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())).vhost:
-        name = ""  # The member has no virtual hosts.
     vhost = await find_vhost(client, name) if name else None
     return per_user_role_name(user, "" if vhost is not None and vhost.is_default else name)
 
@@ -217,7 +213,6 @@ async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, na
     "delete",
     "delete a user and end its sessions",
     _NAME,
-    aliases=["remove"],
     in_vhost=False,
     confirm="Delete user {name}?",
 )
@@ -276,13 +271,13 @@ async def _unassign(client: MemberClient, arguments: Namespace) -> CommandResult
 async def _set_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     given = pb.Permissions(configure=arguments.configure, write=arguments.write, read=arguments.read)
     request = pb.SetPermissionsRequest(username=arguments.name, permissions=given)
-    response = await client.call_version_gated("Accounts.SetPermissions", request)
+    response = await client.call_with_retries("Accounts.SetPermissions", request)
     return CommandResult(response, f"user {arguments.name} may {format_regex_permissions(pb.User(permissions=given))}")
 
 
 @USERS.command("clear-permissions", "remove the three expressions of a user", _NAME)
 async def _clear_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
-    response = await client.call_version_gated(
+    response = await client.call_with_retries(
         "Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=arguments.name)
     )
     return _cleared_permissions_result(client, response, arguments.name, "expressions")
@@ -299,7 +294,7 @@ async def _clear_permissions(client: MemberClient, arguments: Namespace) -> Comm
 async def _set_topic_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     given = pb.TopicPermissions(exchange=arguments.exchange, write=arguments.write, read=arguments.read)
     request = pb.SetTopicPermissionsRequest(username=arguments.name, permissions=given)
-    response = await client.call_version_gated("Accounts.SetTopicPermissions", request)
+    response = await client.call_with_retries("Accounts.SetTopicPermissions", request)
     if await _lacks_topic_exchange(client, arguments.exchange):
         text = f"this has no effect until {arguments.exchange} exists as a topic exchange"
         print_diagnostics([escape_controls(text)], kind="warning: ")
@@ -320,7 +315,7 @@ async def _lacks_topic_exchange(client: MemberClient, name: str) -> bool:
 @USERS.command("clear-topic-permissions", "lift the restriction of a user on a topic exchange", _NAME, _EXCHANGE)
 async def _clear_topic_permissions(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ClearTopicPermissionsRequest(username=arguments.name, exchange=arguments.exchange)
-    response = await client.call_version_gated("Accounts.ClearTopicPermissions", request)
+    response = await client.call_with_retries("Accounts.ClearTopicPermissions", request)
     return _cleared_permissions_result(client, response, arguments.name, f"topic permissions on {arguments.exchange}")
 
 
@@ -347,7 +342,7 @@ async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult
     if not all(arguments.tags):  # as an unset shell variable leaves it
         raise UsageError("a tag must not be empty; to remove all tags, pass no tags")
     request = pb.SetUserTagsRequest(username=arguments.name, tags=arguments.tags)
-    response = await client.call_version_gated("Accounts.SetUserTags", request)
+    response = await client.call_with_retries("Accounts.SetUserTags", request)
     tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"
     return CommandResult(response, f"user {arguments.name} has {tags}")
 
@@ -409,8 +404,6 @@ async def _check_permission(client: MemberClient, arguments: Namespace) -> Comma
         amqp=arguments.amqp,
     )
     response = await client.call("Accounts.CheckAccess", request)
-    if (response.target, response.amqp) != (request.target, request.amqp):
-        raise UsageError("--target and --amqp need a member of release 0.6.0 or later")
     return CommandResult(
         response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1
     )

@@ -73,7 +73,7 @@ def _read_settings(vhost: pb.Vhost) -> dict[str, Any]:
 
 
 async def _fetch_vhosts(client: MemberClient) -> pb.ListVhostsResponse:
-    listed: pb.ListVhostsResponse = await client.call_version_gated("Vhosts.ListVhosts", pb.ListVhostsRequest())
+    listed: pb.ListVhostsResponse = await client.call_with_retries("Vhosts.ListVhosts", pb.ListVhostsRequest())
     return listed
 
 
@@ -92,7 +92,7 @@ async def _require_vhost(client: MemberClient, name: str) -> pb.Vhost:
 async def _put_vhost(client: MemberClient, name: str, settings: dict[str, Any]) -> CommandResult:
     fields = {key: value for key, value in settings.items() if value is not _REMOVED}
     limits = {key: fields.pop(key) for key in _LIMITS if key in fields}
-    await client.call_version_gated("Vhosts.PutVhost", pb.PutVhostRequest(name=name, limits=limits, **fields))
+    await client.call_with_retries("Vhosts.PutVhost", pb.PutVhostRequest(name=name, limits=limits, **fields))
     return _build_result(await _require_vhost(client, name))
 
 

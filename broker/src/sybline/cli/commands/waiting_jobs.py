@@ -17,7 +17,7 @@ from sybline.v1 import queues_pb2 as pb
 async def cancel(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete the waiting messages with a unique key. The status is 1 if there is none, because the job may run."""
     request = pb.CancelByKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
-    response = await client.call_version_gated("Queues.CancelByKey", request, repeated_for_s=0)
+    response = await client.call_with_retries("Queues.CancelByKey", request, repeated_for_s=0)
     if not response.cancelled:
         return CommandResult(response, "no waiting message has this key; its job may have started", status=1)
     return CommandResult(response, f"{format_count(response.cancelled, 'message')} cancelled")
@@ -26,7 +26,7 @@ async def cancel(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def free_key(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Free a unique key."""
     request = pb.FreeKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
-    response = await client.call_version_gated("Queues.FreeKey", request, repeated_for_s=0)
+    response = await client.call_with_retries("Queues.FreeKey", request, repeated_for_s=0)
     return CommandResult(response, "the key is free now" if response.was_taken else "the key was not taken")
 
 
@@ -37,7 +37,7 @@ async def reschedule(client: MemberClient, arguments: Namespace) -> CommandResul
     if not 0 < (delay_ms := parse_duration_ms(arguments.delay, default_unit="s") or 0) <= limits.DELAY_MS_MAX:
         raise UsageError(f"--delay must be 1ms to {write_duration(limits.DELAY_MS_MAX)}, not {arguments.delay!a:.60}")
     request = pb.RescheduleMessagesRequest(name=arguments.name, ids=arguments.id, delay_ms=delay_ms)
-    response = await client.call_version_gated("Queues.RescheduleMessages", request)
+    response = await client.call_with_retries("Queues.RescheduleMessages", request)
     text = f"{format_count(response.rescheduled, 'message')} rescheduled"
     if others := len(set(arguments.id)) - response.rescheduled:
         text += f"; {others:,} gone, or neither scheduled nor delayed"

@@ -12,7 +12,9 @@ from typing import Any, Final
 from sybline.cli.dev.processes import MEMBERS_TO_LOSE_ONE, MemberSupervisor
 from sybline.client.connections.access import Access, Certificates
 from sybline.client.connections.connection import IDEMPOTENCY_KEY, REPEATED, Connection
+from sybline.client.declarations import build_declaration
 from sybline.client.errors import BrokerError
+from sybline.queue_options import QueueOptions
 from sybline.v1 import admin_pb2, mq_pb2
 
 QUEUE: Final = "sybline-dev-demo"  # only for the demo, because the demo consumes every message in it
@@ -66,8 +68,8 @@ class _Demo:
         """Publish the first messages, and return the leader and the message bodies."""
         leader = await self._find_leader()
         self._say(f"demo: logged in as {username}; member {leader} is the leader")
-        queue = mq_pb2.QueueInfo(routingKey=QUEUE, name=QUEUE, size=1000, retryLimit=3, hasDLQueue=True)
-        await self._call(leader, "CreateQueue", queue)
+        queue = build_declaration(QUEUE, [QUEUE], QueueOptions(max_messages=1000, max_attempts=3), dead_letters=True)
+        await self._call(leader, "Queues.DefineQueue", queue)
         left = await self._consume(leader)
         self._say(f"demo: declared queue {QUEUE}; waiting from the last run: {_format_message_count(len(left))}")
         run = secrets.token_hex(4)

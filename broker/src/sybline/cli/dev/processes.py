@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from sybline.client.retries import backoff_s
 from sybline.errors import REMOVED
 from sybline.tls.outgoing import outgoing_context
 
@@ -222,7 +223,7 @@ class MemberSupervisor:
             await asyncio.sleep(READY_POLL_S)
 
     async def _supervise(self, member: RunningMember) -> None:
-        pause_s = RESTART_S_MIN
+        pauses = 0
         while True:
             status = await member.wait()
             if member.is_expected_to_end:
@@ -230,9 +231,9 @@ class MemberSupervisor:
             self._report(member.describe_exit(status))
             if not self.restarts:
                 return
-            pause_s = RESTART_S_MIN if member.uptime_s > STEADY_S else pause_s
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RESTART_S_MAX)
+            pauses = 0 if member.uptime_s > STEADY_S else pauses
+            await asyncio.sleep(backoff_s(pauses, (RESTART_S_MIN, RESTART_S_MAX)))
+            pauses += 1
             await member.start()
             self._report(f"member {member.plan.id} started again, pid {member.pid}")
 

@@ -50,7 +50,9 @@ class ClusterPoller:
     def __init__(self, access: Access, prefix: str) -> None:
         """Watch the queues whose names begin with `prefix`, in `access.vhost`, or in all virtual hosts if it is ""."""
         call_s = _CALL_S + access.connect_s - CONNECT_S  # The tunnel of `kubectl sybline` can take longer to connect.
-        self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=call_s, is_in_order=True)
+        self._connection = Connection(
+            access.for_administration(), timeout_s=_RETRY_S, call_s=call_s, is_in_order=True, checks_cluster=True
+        )
         self._keeper = SessionRenewer(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
         self._prefix = prefix

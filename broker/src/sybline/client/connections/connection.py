@@ -11,11 +11,12 @@ import grpc
 
 from sybline.client.connections import channels
 from sybline.client.connections.access import Access
+from sybline.client.connections.floor import check_floor
 from sybline.client.connections.login import Login
 from sybline.client.connections.login import Metadata as Metadata
 from sybline.client.connections.members import Members, OpenChannel
 from sybline.client.connections.status import Status
-from sybline.client.connections.vhosts import ConfirmedVhosts, vhost_metadata
+from sybline.client.connections.vhosts import vhost_metadata
 from sybline.client.errors import (
     BrokerError,
     TokenExpiredError,
@@ -29,7 +30,7 @@ from sybline.client.loop_bound import LoopBound
 from sybline.client.order import OperationOrder
 from sybline.client.retries import retry_while
 from sybline.errors import name_alarm_limit
-from sybline.v1 import accounts_pb2, mq_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2
 
 IsRetried = Callable[[grpc.aio.AioRpcError], bool]
 CALL_S: Final = 10.0
@@ -74,6 +75,7 @@ class Connection(LoopBound):
         is_in_order: bool = False,
         open_channel: OpenChannel | None = None,
         is_monitored: bool = False,
+        checks_cluster: bool = False,
     ) -> None:
         """Prepare the connection. No I/O happens before the first call.
 
@@ -84,13 +86,15 @@ class Connection(LoopBound):
             is_in_order: Start with the first address. By default a random one is used, so that clients spread out.
             open_channel: Opens a channel to a member. Default: the gRPC library.
             is_monitored: Probe the cluster in the background, and log outages.
+            checks_cluster: Before the first session is used, check that the members are new enough, and that the user
+                may enter the virtual host. The operator must also reach older members, to report them.
         """
         self._access = access
         self._timeout_s = timeout_s
         self._call_s = call_s
         self.members = Members(access, open_channel, is_in_order=is_in_order)
         self.login = Login(access)
-        self._vhosts = ConfirmedVhosts()
+        self._is_check_due = checks_cluster
         self.order = OperationOrder()
         self.is_closed = False
         self._is_monitored = is_monitored
@@ -126,7 +130,8 @@ class Connection(LoopBound):
         Raises:
             AuthenticationError: the password is wrong.
             UnavailableError: no member accepted the login in time.
-            BrokerError: the virtual host does not exist for this user, or the members are too old for virtual hosts.
+            BrokerError: the virtual host does not exist for this user, or the members are too old; see
+                `checks_cluster`.
             ClosedError: `close` was called.
         """
         return await self._session(self._deadline(timeout_s))
@@ -142,12 +147,10 @@ class Connection(LoopBound):
                                 partial(self._try_login_step, partial(self.log_in, ends_s=ends_s)), deadline
                             )
                         assert login.metadata is not None
-                        if vhost in self._vhosts:
+                        if not self._is_check_due:
                             self.is_login_rejected = False
                             return SessionChannel(self.members.get().channel, login.metadata, vhost_metadata(vhost))
-                    await self._retry(
-                        partial(self._try_login_step, partial(self._confirm_vhost, vhost, ends_s)), deadline
-                    )
+                    await self._retry(partial(self._try_login_step, partial(self._check_cluster, ends_s)), deadline)
         except TimeoutError:  # another task is logging in, with a later deadline
             raise self._timeout_error(None) from None
 
@@ -241,13 +244,7 @@ class Connection(LoopBound):
             AioRpcError: The member rejected the call, or did not respond.
         """
         vhost = self._access.vhost if vhost is None else vhost
-        if vhost not in self._vhosts:
-            # A caller without a session of this connection authenticates by `more`.
-            await self._confirm_vhost(vhost, ends_s, at, tuple(each for each in more if each[0] == "authorization"))
-        return await self._call_with_relogin(method, request, (*more, *vhost_metadata(vhost)), ends_s, at)
-
-    async def _call_with_relogin(self, method: str, request: Any, more: Metadata, ends_s: float, at: str) -> Any:
-        login = self.login
+        login, more = self.login, (*more, *vhost_metadata(vhost))
         sent_metadata = login.metadata
         ask = self.members.get(at).method(method)
         try:
@@ -260,11 +257,9 @@ class Connection(LoopBound):
                 await self.log_in(ends_s=ends_s)
         return await ask(request, metadata=(*(login.metadata or ()), *more), timeout=self._attempt_timeout_s(ends_s))
 
-    async def _confirm_vhost(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
-        """Raise AioRpcError unless WhoAmI reports `vhost`. Old members would silently use the default virtual host."""
-        request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
-        reported = (await self._call_with_relogin("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost
-        self._vhosts.confirm(vhost, reported)
+    async def _check_cluster(self, ends_s: float) -> None:
+        check_floor(await self.ask("ListSettings", admin_pb2.ListSettingsRequest(), ends_s=ends_s))
+        self._is_check_due = False
 
     async def log_in(self, *, ends_s: float = math.inf) -> None:
         """Make one attempt to log in on the current member; see `Login.log_in`."""

@@ -54,8 +54,6 @@ class ConsumeStream:
         self._closing = closing
         self.prefetch = prefetch
         self.granted = prefetch  # Total credit granted so far.
-        self.slots: pb.Slots | None = None  # Those that it shares with other streams.
-        self._sent_slots: pb.Slots | None = None
         self._counts_bytes = counts_bytes
         self.acked_bytes = 0  # since the last request
         self._acked_messages = 0
@@ -87,7 +85,6 @@ class ConsumeStream:
         self._awaited = 0  # The last request that the program has waited for.
         self._is_answer_awaited = False  # The program waits for acks to be stored, and the member is not told yet.
         self._silent_keepalives = self._responses = 0
-        self._responds_to_keepalives = False  # members of 0.2.0 do not
         self._skipped_keepalives = 0
         self.on_skip: Callable[[], None] | None = None  # Called for a skipped keepalive. Without it, none is skipped.
         self.on_silence: Callable[[], None] | None = None  # Called when the response to a keepalive is late.
@@ -96,7 +93,7 @@ class ConsumeStream:
         self.held: set[int] = set()  # The messages whose acks are not sent yet.
         # The effective consumer timeout, and when the program last got a message within that.
         self.lease_s, self.timely_start_s = math.inf, -math.inf
-        self.max_attempts = 1.0  # Members before 0.11.0 report neither, so any attempt may be the last.
+        self.max_attempts = 1.0  # Until a response reports the limit, any attempt may be the last.
         self.redelivered: dict[int, int] = {}  # The latest delivery count of messages that came again while held.
         self.skipped = 0  # Prefetched messages that the program never got.
         self.ends_for_skips = False  # Only they have caused its resume.
@@ -153,29 +150,19 @@ class ConsumeStream:
             is_last = self._closing.is_set() or self._is_replaced or (self.is_ending.is_set() and not self.unacked)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
-            slots = self._take_changed_slots()
-            if messages or credit or is_keepalive or is_awaited or slots:
+            if messages or credit or is_keepalive or is_awaited:
                 self.requests += 1
                 self.granted += credit
                 if messages:
                     self._record_sent_acks(Acks(self.requests, lists, delays_ms, errors))
                 request = _encode_acks(lists, delays_ms, errors, credit=credit, keepalive=is_keepalive)
                 request.awaits_answer = is_awaited or (self.has_groups and messages > 0)
-                if slots:
-                    request.slots.CopyFrom(slots)
                 if self._counts_bytes:
                     request.credit_bytes, self.acked_bytes = self.acked_bytes, 0
                 await call.write(request)
             if is_last and not self.unsent:  # Otherwise more acks came during the write.
                 await call.done_writing()
                 return
-
-    def _take_changed_slots(self) -> pb.Slots | None:
-        slots, is_withheld = self.slots, not self.prefetch  # Credit cannot be taken back.
-        if slots is None or (slots is self._sent_slots and slots.withheld == is_withheld):
-            return None
-        slots.withheld, self._sent_slots = is_withheld, slots
-        return slots
 
     def _record_sent_acks(self, acks: Acks) -> None:
         self._unconfirmed.append(acks)
@@ -297,7 +284,7 @@ class ConsumeStream:
             self._schedule_keepalive(call)
             return
         self._skipped_keepalives = 0
-        if self._responds_to_keepalives and self._silent_keepalives >= SILENT_KEEPALIVES_MAX:
+        if self._silent_keepalives >= SILENT_KEEPALIVES_MAX:
             call.cancel()  # The member behind a proxy is gone, while the proxy still responds to HTTP/2 pings.
             return
         self._silent_keepalives += 1
@@ -325,7 +312,6 @@ class ConsumeStream:
             self.max_attempts = min(earlier, response.max_attempts or math.inf)
         self.lease_s = response.consumer_timeout_ms / 1000 or math.inf
         if not response.answered:
-            self._responds_to_keepalives |= not (response.ids or response.ending)
             return
         confirmed = []
         while self._unconfirmed and self._unconfirmed[0].request <= response.answered:

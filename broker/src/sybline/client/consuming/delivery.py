@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Literal, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from sybline.client.headers import NO_HEADERS, Headers, decode_headers
 from sybline.v1 import streams_pb2 as pb
@@ -51,8 +51,8 @@ class DeadLetter(_DeadLetterFields):
 # Exchange, routing key, priority and group.
 _Envelope: TypeAlias = tuple[str, str, int, str]
 # Headers, failed attempts, deliveries, publish time in ms, dead-letter info, and envelope. These are plain tuples for
-# speed, because each message may have its own. The dead-letter info of a redriven job is False.
-DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | Literal[False] | None, _Envelope]
+# speed, because each message may have its own.
+DeliveryInfo: TypeAlias = tuple[Headers, int, int, int, DeadLetter | None, _Envelope]
 
 
 class Delivered:
@@ -96,7 +96,7 @@ class Delivered:
     @property
     def dead_letter(self) -> DeadLetter | None:
         """Why the message was dead-lettered, or None if it was not."""
-        return self._info[4] or None
+        return self._info[4]
 
     @property
     def exchange(self) -> str:
@@ -105,7 +105,7 @@ class Delivered:
 
     @property
     def routing_key(self) -> str:
-        """The routing key that the message was published with. Members of release 0.2.0 report the queue's name."""
+        """The routing key that the message was published with."""
         return self._info[5][1]
 
     @property
@@ -147,9 +147,9 @@ def _read_envelopes(response: pb.ConsumeResponse, queue: str, none: list[int]) -
     return [(row[0], row[1], priority, group) for row, priority, group in marks]
 
 
-def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | Literal[False] | None:
+def _read_dead_letter(letter: pb.DeadLetter) -> DeadLetter | None:
     if not letter.queue:
-        return False if letter.redriven else None
+        return None
     first, last = (
         datetime_from_ms(at_ms) if at_ms else None for at_ms in (letter.first_failed_ms, letter.last_failed_ms)
     )

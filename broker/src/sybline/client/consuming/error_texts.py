@@ -1,10 +1,9 @@
-"""The error texts that nacks, rejects and the acks of failed jobs carry."""
+"""The error texts that nacks and rejects carry."""
 
 from collections.abc import Mapping
 from typing import Final
 
 from sybline import limits
-from sybline.jobs.endings import flags_of
 from sybline.util.text import cut_to_bytes
 from sybline.v1 import streams_pb2 as pb
 
@@ -13,12 +12,6 @@ _REQUEST_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX * 3 // 4  # For all texts o
 
 def add_error_texts(request: pb.ConsumeRequest, errors: Mapping[int, str]) -> None:
     """Add the text of each range to a request. `errors` has them by message id."""
-    for id_, text in errors.items():
-        for name in flags_of(text):
-            getattr(request, f"{name}_ids").append(id_)
     bytes_max = _REQUEST_BYTES_MAX // len(errors)
-    columns = [(request.returned, request.return_errors), (request.rejected, request.reject_errors)]
-    if not errors.keys().isdisjoint(request.done.ids):
-        columns.append((request.done, request.done_errors))
-    for ranges, column in columns:
+    for ranges, column in ((request.returned, request.return_errors), (request.rejected, request.reject_errors)):
         column.extend(cut_to_bytes(errors.get(id_, ""), bytes_max) for id_ in ranges.ids)

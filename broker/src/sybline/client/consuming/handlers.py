@@ -9,12 +9,12 @@ from typing import Any, Final, Protocol
 from sybline.client.connections.connection import Connection
 from sybline.client.consuming.message import Confirmation, Message
 from sybline.client.errors import BrokerError
+from sybline.client.retries import backoff_s
 from sybline.queue_options import QueueOptions
 from sybline.v1 import queues_pb2
 
 # The backoff after a message's second failure, and its maximum. Each failure doubles it.
 RETRY_DELAY_S: Final = (5.0, 600.0)
-_DOUBLINGS_MAX: Final = 32
 _LOOK_UP_S: Final = 2.0  # The timeout for reading the options of the queue.
 _REMEMBER_S: Final = 60.0  # How long they are remembered.
 
@@ -44,7 +44,7 @@ def retry_delay_s(failures: int) -> float:
 
     Without a delay, a message that always fails would be redelivered first every time, and block its queue.
     """
-    return min(RETRY_DELAY_S[0] * 2.0 ** min(failures - 1, _DOUBLINGS_MAX), RETRY_DELAY_S[1]) if failures else 0.0
+    return backoff_s(failures - 1, RETRY_DELAY_S) if failures else 0.0
 
 
 class Backoff:

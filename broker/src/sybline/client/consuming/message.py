@@ -176,7 +176,7 @@ class Message(Delivered):
         if self._request or self._is_held:
             return confirmation
         stream = self._stream
-        if kind == "done" and not (error or stream.acks_affect_publishes):
+        if kind == "done" and not stream.acks_affect_publishes:
             self._send(kind)
         else:
             self._is_held = True

@@ -1,8 +1,7 @@
 """The streaming RPCs of one consumer: members push messages, and the client sends acks in batches.
 
 When a member shuts down, stops responding or fails, the consumer resumes on a new RPC and keeps its unacked messages
-(T-12). Before state version 6, they are acked on the old RPC during a shutdown, and redelivered after a failure; see
-`Message.is_lost`.
+(T-12). `Message.is_lost` reports a message that it could not keep.
 
 An outage stops the clock of leases, and a client cannot tell it from a partition. So a consumer tries to resume until a
 member says which messages it has kept.
@@ -28,11 +27,10 @@ from sybline.client.consuming.handlers import Backoff
 from sybline.client.consuming.holdings import NackedOffsets, decode_id_ranges
 from sybline.client.consuming.message import Message, read_lease_clock_s
 from sybline.client.consuming.prefetch import Prefetch
-from sybline.client.consuming.slots import OpenCall, SharedSlots
 from sybline.client.consuming.stream_cursor import StreamCursor
-from sybline.client.errors import AuthenticationError, UnavailableError, as_members_too_old_error, from_rpc
+from sybline.client.errors import AuthenticationError, UnavailableError, from_rpc
 from sybline.client.publishing.publisher import Publisher
-from sybline.client.retries import PAUSE_S
+from sybline.client.retries import PAUSE_S, backoff_s
 from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
@@ -83,7 +81,6 @@ class Subscription:
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self.backoff = Backoff(connection, queue)
         self._prefetch = Prefetch(prefetch)
-        self._slots: SharedSlots | None = None
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
         self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
@@ -243,8 +240,6 @@ class Subscription:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
         self._abandon_resume(self._resumable)
-        if self._slots is not None:
-            self._slots.remove(self)
 
     # --- streams ---
     async def _run(self) -> None:
@@ -253,7 +248,7 @@ class Subscription:
         Raises:
             BrokerError: A non-retryable error occurred.
         """
-        clock, pause_s, skips_keepalives = asyncio.get_running_loop().time, PAUSE_S[0], True
+        clock, pauses, skips_keepalives = asyncio.get_running_loop().time, 0, True
         while not self._closing.is_set() or self.is_suspended:
             began_s = clock()
             stream = ConsumeStream(
@@ -279,14 +274,14 @@ class Subscription:
                 # A call that cannot resume this one fences it, and repeats what is unacked by then.
                 if self.cursor.is_named and not stream.session:
                     await asyncio.wait((serving,), timeout=_CLOSE_S)
-                pause_s = PAUSE_S[0]
+                pauses = 0
                 continue
             serving.result()
             skips_keepalives = not stream.has_skipped_keepalives  # The idle timeout of a proxy may have ended it.
             if stream.has_delivered or clock() - began_s > PAUSE_S[1]:  # It worked, or failed slowly.
-                pause_s = PAUSE_S[0]
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S[1])
+                pauses = 0
+            await asyncio.sleep(backoff_s(pauses))
+            pauses += 1
 
     def _on_stream_task_done(self, stream: ConsumeStream, serving: "asyncio.Task[None]") -> None:
         self._streams.pop(stream, None)
@@ -348,7 +343,6 @@ class Subscription:
             consumer_timeout_ms=self._options.timeout_ms,
             stream=self.cursor.options_for_next_rpc(),
             resume=None if former is None else former.begin_resume(self.cursor.next_offset),
-            slots=None if self._slots is None else self._slots.opening,
         )
         try:
             with self._connection.members.using(session.channel, partial(self._move, stream, call)):
@@ -364,8 +358,6 @@ class Subscription:
 
     def _recover(self, stream: ConsumeStream, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
         reason = from_rpc(error).reason
-        if self._options.timeout_ms and (too_old := as_members_too_old_error(error)) is not None:
-            raise too_old from error
         if reason == "QUEUE_NOT_FOUND":
             for each in filter(None, (stream, self._resumable)):
                 each.is_queue_deleted = True
@@ -431,8 +423,6 @@ class Subscription:
             response, bodies, start, _ = _BODIES.decode(raw)
             if is_first:
                 self._begin_session(stream, response.session, former)
-                if self._slots is not None:
-                    self._slots.on_open(self, OpenCall(stream, session.channel, partial(self._move, stream, call)))
                 is_first = False
             if stream.is_ending.is_set():  # A resume or the close requeues what a silent member delivers late.
                 stream.note_response(response)

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal, Unpack
 from sybline import limits
 from sybline.client.connections.connection import IDEMPOTENCY_KEY, Connection
 from sybline.client.connections.status import log
-from sybline.client.errors import BrokerError, PermissionDeniedError, as_members_too_old_error
+from sybline.client.errors import BrokerError, PermissionDeniedError
 from sybline.client.job_views.filters import HistoryFilter, JobFilter, build_filter
 from sybline.client.job_views.operations import JobOperations
 from sybline.client.job_views.queues import name_failed_queue, routes_failures_elsewhere
@@ -30,13 +30,13 @@ class _Operations(JobOperations):
     timeout_s: float
 
     async def call(self, method: str, request: Any) -> Any:
-        call = partial(self.connection.call, method, request, rejection=as_members_too_old_error)
+        call = partial(self.connection.call, method, request)
         if isinstance(request, pb.RedriveMatchingRequest):
             return await call(timeout_s=keyed_timeout_s(self.timeout_s), more=((IDEMPOTENCY_KEY, secrets.token_hex()),))
         return await call(timeout_s=self.timeout_s, is_idempotent=not isinstance(request, pb.PurgeMatchingRequest))
 
     def is_unsearchable(self, error: Exception) -> bool:
-        is_missing = isinstance(error, BrokerError) and error.reason in ("QUEUE_NOT_FOUND", "MEMBERS_TOO_OLD")
+        is_missing = isinstance(error, BrokerError) and error.reason == "QUEUE_NOT_FOUND"
         return is_missing or isinstance(error, PermissionDeniedError)
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:

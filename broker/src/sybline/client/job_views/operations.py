@@ -38,7 +38,7 @@ class JobOperations(ABC):
 
     @abstractmethod
     def is_unsearchable(self, error: Exception) -> bool:
-        """Return whether a call failed because its queue is missing or forbidden, or a member is too old."""
+        """Return whether a call failed because its queue is missing or forbidden."""
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
         """Run a scan, and return its total. A subclass can report its progress."""

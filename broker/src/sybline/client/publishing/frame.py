@@ -3,7 +3,6 @@
 import asyncio
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence
-from copy import copy
 from itertools import repeat
 from operator import itemgetter, mul
 from typing import Final, Self, TypeAlias
@@ -64,9 +63,8 @@ def _to_error(refusal: pb.PublishRefusal) -> PublishError:
 class Frame:
     """A batch of messages that is sent as one request.
 
-    A frame is "extended" if a message has publish options or an empty body, which needs release 0.3.0 or later. Its
-    routing keys are sent in the newer field `destinations`, so that older members reject the request instead of
-    ignoring the options.
+    If a message has publish options or an empty body, the frame `has_options`. Its request then has a column for each
+    option, and its routing keys are in `destinations`.
     """
 
     __slots__ = (
@@ -83,12 +81,10 @@ class Frame:
         "sequence",
         "size",
         "waiting",
-        "writes",
     )
 
     def __init__(self) -> None:
         self.sequence = 0  # The sequence number of the first message, once the frame is sent.
-        self.writes = 0  # How many streams it was written to.
         self.is_done = False  # Every message has an outcome, which may be a timeout.
         self.deadline_s = math.inf  # Applies to the messages that no caller awaits.
         self.waiting: list[tuple[int, Confirm, float]] = []  # index in the frame, outcome, deadline
@@ -123,12 +119,6 @@ class Frame:
         self.key = key if is_plain and not (header_number or self.has_options) else None
         self.bodies.append(body)
         self.size += len(body) + MESSAGE_COST
-
-    def copy_for_resend(self) -> "Frame":
-        """Return a sent frame with the same messages and numbers, for which nobody waits yet."""
-        frame = copy(self)
-        frame.waiting, frame.earlier_acks, frame.is_done = [], (), False
-        return frame
 
     def _header_set_index(self, headers: EncodedHeaders) -> int:
         number = self.header_numbers.get(headers.items)
@@ -167,7 +157,7 @@ class Frame:
         if self.has_options:
             self._add_option_columns(request, row_options)
         else:
-            request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # only extended frames have exchanges
+            request.routing_keys.extend(self.keys)  # type: ignore[arg-type]  # an exchange is an option
         if len(self.keys) > 1:
             request.key_numbers.extend(key_numbers)
         if self.headers:

@@ -11,7 +11,6 @@ from sybline.client.connections.timeouts import effective_timeout_s
 from sybline.client.errors import (
     PublishError,
     UnavailableError,
-    as_members_too_old_error,
     is_retryable,
     is_too_large,
     read_reason,
@@ -63,7 +62,7 @@ async def publish_idempotently(
     )
     try:
         if data and not headers and not options.has_options:
-            # Older members have only this method, and it needs only the permission SubmitMessage.
+            # This method needs the permission SubmitMessage, and the other one SubmitBatchedMessages.
             await call("SubmitMessage", mq_pb2.MessageInfo(routingKey=key, data=data))
             return None
         request = messaging_pb2.PublishMessageRequest(
@@ -88,8 +87,6 @@ async def publish_idempotently(
 def _as_publish_error(error: grpc.aio.AioRpcError) -> PublishError | None:
     """Convert a gRPC error that rejects the message to a PublishError. Return None for other failures."""
     reason, text = read_reason(error), error.details() or ""
-    if (too_old := as_members_too_old_error(error)) is not None:
-        return PublishError(str(too_old), too_old.reason, retryable=True)
     if is_too_large(error):
         return PublishError(f"the message is too large: {text}", "INVALID_ARGUMENT")
     if reason.startswith(("QUEUE_", "UNIQUE_KEYS_")) or not (reason in ("", NO_SESSION) or is_retryable(error)):

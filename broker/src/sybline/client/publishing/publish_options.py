@@ -28,7 +28,7 @@ class PublishKeywords(TypedDict, total=False):
         group: Messages of one group are delivered one at a time, in order, unless the queue sets `group_max_unacked`.
             At most 255 bytes.
         unique_key: A queue with `unique_until` or `unique_for_ms` drops the message while this key is taken. It is sent
-            as the header `x-deduplication-header`. The next four need it, and release 0.8.0 on all members.
+            as the header `x-deduplication-header`. The next four need it.
         unique_until: "delivery", "ack" or "none": until when this message takes its key, whatever its queue says.
         unique_for: Likewise, the duration for which it takes the key, up to 30 days.
         unique_retry: The message continues the job that has its key. It takes the key too, and is never dropped.
@@ -64,7 +64,7 @@ class PublishOptions(NamedTuple):
 
     @property
     def has_options(self) -> bool:
-        """Whether any option needs a release after 0.2.0. The client implements `mandatory` and the headers."""
+        """Whether any option has a field in the request. The client implements `mandatory` and the headers."""
         return any(self[:-2])
 
 

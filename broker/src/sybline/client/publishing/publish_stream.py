@@ -12,7 +12,6 @@ import secrets
 from collections import Counter, deque
 from contextlib import suppress
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
 import grpc
 
@@ -32,7 +31,7 @@ from sybline.client.errors import (
 )
 from sybline.client.order import AckingStream, IsOver
 from sybline.client.publishing.frame import MESSAGE_COST, Frame
-from sybline.client.retries import PAUSE_S
+from sybline.client.retries import backoff_s
 from sybline.v1 import streams_pb2 as pb
 
 FRAME_MESSAGES_MAX: Final = 4_000
@@ -42,8 +41,6 @@ SKIPPING_QUEUES_MAX: Final = 1_000  # `skipped` counts the skips of further queu
 # A frame between two acks takes two commits. It counts as this large, so that `send` waits before frames time out.
 ORDERED_FRAME_BYTES: Final = 128 * limits.KIB
 _PATH: Final = "/sybline.v1.Streams/Publish"
-# The producer and the frames that were in flight at each timeout, for as long as a caller keeps its error.
-timed_out: Final[WeakKeyDictionary[BrokerError, tuple[bytes, list[Frame]]]] = WeakKeyDictionary()
 
 
 class PublishStream:
@@ -66,8 +63,6 @@ class PublishStream:
         self._alarm = DeadlineTimer(self._expire)
         self._task: asyncio.Task[None] | None = None
         self._call: Any = None  # of the open stream
-        # Until a message of an extended frame is stored, members may end the stream for one. So it has no plain
-        # messages, and is sent alone.
         self.skipped: Counter[str] = Counter()  # Of the messages that no caller awaited, by queue.
         self.duplicates: Counter[str] = Counter()  # Likewise.
         self._is_blocked = False  # An alarm has ended the last RPC.
@@ -121,7 +116,7 @@ class PublishStream:
         if not self._full or len(self._sent) >= FRAMES_IN_FLIGHT_MAX:
             return None
         frame = self._full[0]
-        if self._sent and (self._must_send_alone(frame) or self._must_send_alone(self._sent[0])):
+        if self._sent and (_is_oversized(frame) or _is_oversized(self._sent[0])):  # A member may fail the RPC over it.
             return None
         if frame.earlier_acks and not self._order.are_over(frame.earlier_acks, self._may_send):
             return None
@@ -129,10 +124,6 @@ class PublishStream:
         self._assign_sequence(frame)
         self._sent.append(frame)
         return frame
-
-    def _must_send_alone(self, frame: Frame) -> bool:
-        """Return whether no other frame may be in flight with this one, since a member may fail the RPC over it."""
-        return _is_oversized(frame)
 
     def _assign_sequence(self, frame: Frame) -> None:
         frame.sequence = self._next
@@ -184,8 +175,6 @@ class PublishStream:
             self._seal_frame()  # so that later messages get a frame with a deadline of its own
         for frames, is_sent in ((self._sent, True), ((*self._full, self._open), False)):
             error = self._timeout_error(is_sent=is_sent)
-            if is_sent:
-                timed_out[error] = self._producer, [each.copy_for_resend() for each in frames]
             for frame in frames:
                 if frame.bodies and frame.expire(now_s, error, is_sent=is_sent):
                     self.keep_error(error)
@@ -245,10 +234,10 @@ class PublishStream:
     # --- streams ---
     async def _run(self) -> None:
         """Keep an RPC open while there are frames to send. Reconnect until they time out or an error is permanent."""
-        pause_s = PAUSE_S[0]
+        pauses = 0
         while True:
             while not self._frames():
-                pause_s = PAUSE_S[0]
+                pauses = 0
                 self._may_send.clear()
                 await self._may_send.wait()
             oldest = self._frames()[0]
@@ -258,12 +247,12 @@ class PublishStream:
             except BrokerError as error:
                 self._fail_all(error, if_sent=_unknown_outcome_error(error))
             if oldest.is_done:
-                pause_s = PAUSE_S[0]
-            elif not self._timeout and pause_s > PAUSE_S[0]:  # the program wants no retries
+                pauses = 0
+            elif not self._timeout and pauses:  # the program wants no retries
                 self._fail_all(self._timeout_error(is_sent=False), if_sent=self._timeout_error(is_sent=True))
             if self._frames():
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S[1])
+                await asyncio.sleep(backoff_s(pauses))
+                pauses += 1
 
     async def _run_rpc_and_recover(self, session: SessionChannel) -> None:
         """Run one publish RPC until it ends, then handle its error, for example by failing over.
@@ -317,11 +306,9 @@ class PublishStream:
     async def _write(self, call: Any, producer: bytes) -> None:
         await call.wait_for_connection()  # until then frames count as unsent, so their outcome stays known
         for frame in list(self._sent):
-            frame.writes += 1
             await call.write(frame.request(producer))
         while producer is self._producer:
             if (next_ := self._take_frame()) is not None:
-                next_.writes += 1
                 await call.write(next_.request(producer))
             else:
                 self._may_send.clear()
