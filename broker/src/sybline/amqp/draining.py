@@ -19,6 +19,7 @@ from sybline.amqp.context import AmqpContext
 from sybline.amqp.drain_reports import CALLS_MAX, AwaitedQueues, DrainReports, PausedWorker, WorkerLoad
 from sybline.amqp.drain_turns import DrainTurns, awaits_turn
 from sybline.amqp.pause import ConnectionPause, request_reconnect
+from sybline.amqp.staying import ReasonToStay
 from sybline.errors import SyblineError
 from sybline.jobs.workers import WorkerId
 
@@ -26,7 +27,7 @@ log = structlog.get_logger(__name__)
 
 _WATCH_S: Final = 1.0  # How often a member asks the leader whether another one stops.
 _ROUND_S: Final = 0.2
-_REPORT_S: Final = 3.0  # A member that has not reported after this time may be dead, or of release 0.6.0.
+_REPORT_S: Final = 3.0  # A member that has not reported after this time may be dead.
 # A worker may notice a closed connection only when it next writes to it, and would then drop a newly delivered job.
 _LINGER_S: Final = 5.0
 _LOGGED_WORKERS_MAX: Final = 10
@@ -91,32 +92,32 @@ class WorkerDrain:
                 if not is_requested and self._process not in await self._reports.list_stops():
                     return
 
-    async def wait_for_workers(self, within_s: float, turns: int) -> None:
-        """Close each worker's connections to this member once it is idle. Cancel `follow_other_members` first."""
-        if not within_s:
-            return
+    async def move_workers(self, within_s: float, turns: int) -> None:
+        """Close each worker's connections to this member once it is idle. Cancel `follow_other_members` first.
+
+        The turns share `within_s`, after which the caller cancels this.
+        """
         self._turns = DrainTurns(turns, self._now_s(), within_s)
         try:
-            async with asyncio.timeout(within_s):
-                if not self._move_workers(self._turns):
-                    return
+            if self._advance(self._turns):
                 log.info("amqp_drain_started", workers=len(self._list_waiting()), timeout_s=within_s)
                 await self._run_round()
-                while self._move_workers(self._turns):
+                while self._advance(self._turns):
                     await asyncio.sleep(_ROUND_S)
                     await self._run_round()
-        except TimeoutError:
-            waiting = self._list_waiting()
-            log.warning(
-                "amqp_drain_timed_out",
-                workers=len(waiting),
-                first=[f"{each.user}@{each.host}" for each in islice(waiting, _LOGGED_WORKERS_MAX)],
-                advice="they have unacked messages, which may be delivered again; raise amqp.drain_s",
-            )
         finally:
             self._turns = None
 
-    def _move_workers(self, turns: DrainTurns) -> bool:
+    def list_reasons(self) -> list[ReasonToStay]:
+        return [] if self._turns is None else [ReasonToStay.BUSY_WORKERS]
+
+    def warn_of_timeout(self) -> None:
+        if self._turns is not None:
+            first = [f"{each.user}@{each.host}" for each in islice(self._list_waiting(), _LOGGED_WORKERS_MAX)]
+            advice = "they have unacked messages, which may be delivered again; raise amqp.drain_s"
+            log.warning("amqp_drain_timed_out", workers=len(self._list_waiting()), first=first, advice=advice)
+
+    def _advance(self, turns: DrainTurns) -> bool:
         """Begin a turn if it is time, close the paused workers that are idle, and return whether any is left."""
         # A stop outlasts its last paused worker by `_LINGER_S`, in which that one gets back to work.
         if turns.next_worker is not None and (self._process not in self._stops or self._now_s() >= turns.next_s):

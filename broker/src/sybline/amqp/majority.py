@@ -4,6 +4,7 @@ A member does not wait for the jobs that move to another one. If several stop, n
 """
 
 import asyncio
+import math
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +12,7 @@ import structlog
 
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.drain_reports import DrainReports
+from sybline.amqp.staying import ReasonToStay
 from sybline.errors import SyblineError
 from sybline.membership.quorums import majority_of
 from sybline.replication.calls.stop_verdict import list_fit_voters
@@ -33,6 +35,7 @@ class MajorityHold:
         self._reports = DrainReports(context.activity)
         self._term, self._term_seen_s = 0, 0.0  # Since when the leader of this term has known of this exit.
         self._exiting: set[int] = set()
+        self._began_ms = math.inf
         self._was_needed = False
 
     async def announce_exit(self) -> None:
@@ -45,24 +48,34 @@ class MajorityHold:
                     self._term, self._term_seen_s = status.term, self._now_s()
             await asyncio.sleep(_ROUND_S)
 
-    async def wait(self, within_s: float) -> None:
-        """Wait until the jobs have ended, or the majority does not depend on this member. `announce_exit` must run."""
-        began_ms = self._log.now_ms()
+    async def list_reasons(self) -> list[ReasonToStay]:
+        """Ask whether the jobs that ran at the first call need this member. `announce_exit` must run."""
+        self._began_ms = min(self._began_ms, self._log.now_ms())
+        if not (self._has_jobs() and self._is_in_majority()):
+            return []
+        term, is_settled = self._term, self._now_s() - self._term_seen_s >= _SETTLE_S
         try:
-            async with asyncio.timeout(within_s):
-                while self._has_jobs(began_ms) and self._is_in_majority():
-                    if await self._is_dispensable():
-                        return
-                    await asyncio.sleep(_ROUND_S)
-        except TimeoutError:
-            if self._was_needed:
-                advice = "running jobs repeat if their workers exit before the majority is back; raise amqp.drain_s"
-                log.warning("amqp_drain_ends_majority", advice=advice)
+            self._exiting = await self._reports.list_exits(since_ms=self._log.now_ms() - _CURRENT_MS)
+            view = await self._log.ask_leader_membership(deadline_s=_DEADLINE_S)
+        except SyblineError:  # An election must not end the wait.
+            return [ReasonToStay.UNKNOWN_MAJORITY]
+        fit = {each.info.id for each in list_fit_voters(view, self._context.api_context.election_s) if each.connected}
+        if len(fit - self._exiting - {self._log.status().member}) >= majority_of(len(view.configuration.voters)):
+            return [] if is_settled and view.term == term else [ReasonToStay.UNKNOWN_MAJORITY]
+        if not self._was_needed:
+            self._was_needed = True
+            log.info("amqp_drain_keeps_majority", because=str(ReasonToStay.MAJORITY))
+        return [ReasonToStay.MAJORITY]
 
-    def _has_jobs(self, began_ms: int) -> bool:
+    def warn_of_timeout(self) -> None:
+        if self._was_needed:
+            advice = "running jobs repeat if their workers exit before the majority is back; raise amqp.drain_s"
+            log.warning("amqp_drain_ends_majority", advice=advice)
+
+    def _has_jobs(self) -> bool:
         """Later jobs count only at stopping members. Elsewhere, a busy queue would always have some."""
         jobs = self._context.machine().resumable_lease_starts()
-        return any(since_ms <= began_ms or member in self._exiting for member, since_ms in jobs)
+        return any(since_ms <= self._began_ms or member in self._exiting for member, since_ms in jobs)
 
     def _is_in_majority(self) -> bool:
         """Return whether this member is one of enough connected voters to commit an ack."""
@@ -70,19 +83,3 @@ class MajorityHold:
         voters = view.configuration.voters
         connected = {each.info.id for each in view.members if each.connected} & voters
         return view.member in voters and len(connected) >= majority_of(len(voters)) and not self._context.is_cut_off
-
-    async def _is_dispensable(self) -> bool:
-        """Return whether the healthy voters that do not stop are known to be a majority."""
-        term, is_settled = self._term, self._now_s() - self._term_seen_s >= _SETTLE_S
-        try:
-            self._exiting = await self._reports.list_exits(since_ms=self._log.now_ms() - _CURRENT_MS)
-            view = await self._log.ask_leader_membership(deadline_s=_DEADLINE_S)
-        except SyblineError:  # An election must not end the wait.
-            return False
-        fit = {each.info.id for each in list_fit_voters(view, self._context.api_context.election_s) if each.connected}
-        if len(fit - self._exiting - {self._log.status().member}) >= majority_of(len(view.configuration.voters)):
-            return is_settled and view.term == term
-        if not self._was_needed:
-            self._was_needed = True
-            log.info("amqp_drain_keeps_majority", because="running jobs could not be acked without this member")
-        return False

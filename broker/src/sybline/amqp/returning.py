@@ -4,16 +4,17 @@ One URL may name a load balancer or a single member, so only the worker's attemp
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Final
 
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.draining import WorkerDrain
+from sybline.amqp.staying import ReasonToStay
 from sybline.amqp_codec.extensions import NOTICES_PROPERTY, RESUME_CAPABILITY
 
 _MOVE_S: Final = 2.0  # A worker has this long to resume on another member, before the port opens for it.
 _RETURN_S: Final = 4.0  # It then has this long to return. The sum must stay well within FORCED_CLOSE_GRACE_S.
-_POLL_S: Final = 0.1
 
 
 def may_return(client_properties: Mapping[str, Any]) -> bool:
@@ -22,7 +23,7 @@ def may_return(client_properties: Mapping[str, Any]) -> bool:
 
 
 class ReturningWorkers:
-    """The workers with resumable jobs here. They outlast a cancelled `wait`, as SIGTERM may interrupt a drain."""
+    """The workers with resumable jobs here. They outlast a cancelled drain, as SIGTERM may interrupt one."""
 
     def __init__(
         self,
@@ -34,28 +35,26 @@ class ReturningWorkers:
         self._resumable: set[bytes] = set()  # The sessions that this drain has seen, also of closed connections.
         self._closed_s: dict[bytes, float] = {}
 
-    async def wait(self, draining: asyncio.Task[None], within_s: float) -> None:
-        """Wait until `draining` is done, and each worker has moved, has finished its jobs, or has not returned."""
-        clock = asyncio.get_running_loop().time
-        ends_s, self._closed_s = clock() + within_s, {}
+    @contextmanager
+    def watch(self) -> Iterator[None]:
+        """Enter this before the drain closes any connection, and poll `list_reasons` inside."""
+        self._closed_s = {}
+        self.list_reasons()
         try:
-            while (now_s := clock()) < ends_s:
-                has_returned, absences_s = self._find_unmoved(now_s)
-                if draining.done() and not (has_returned or absences_s):
-                    break
-                self._set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s))
-                await asyncio.sleep(_POLL_S)
+            yield
         finally:
             self._set_port_open(False)
         self._resumable = set()
 
-    def _find_unmoved(self, now_s: float) -> tuple[bool, list[float]]:
-        """Return whether a worker has returned with jobs, and for how long each one that still may has been absent."""
-        connections = self._list_connections()
+    def list_reasons(self) -> list[ReasonToStay]:
+        """Find the workers that have returned with jobs, or still may, and open the port for them."""
+        connections, now_s = self._list_connections(), asyncio.get_running_loop().time()
         self._resumable |= {session for session, each in connections.items() if each.is_resumable}
         sessions = self._resumable & self._workers.list_own_leaseholders()
         connected = {each for each in sessions if each in connections and connections[each].is_open}
         self._closed_s = {each: self._closed_s.get(each, now_s) for each in sessions - connected}
         absences_s = {each: now_s - at_s for each, at_s in self._closed_s.items() if now_s - at_s < _MOVE_S + _RETURN_S}
         self._workers.set_unmoved_sessions(connected | absences_s.keys())
-        return any(connections[each].client.has_returned for each in connected), list(absences_s.values())
+        has_returned = any(connections[each].client.has_returned for each in connected)
+        self._set_port_open(has_returned or any(each >= _MOVE_S for each in absences_s.values()))
+        return [ReasonToStay.ABSENT_WORKERS] * bool(absences_s) + [ReasonToStay.RETURNED_WORKERS] * has_returned

@@ -18,6 +18,7 @@ from sybline.amqp.draining import WorkerDrain
 from sybline.amqp.majority import MajorityHold
 from sybline.amqp.pause import ConnectionPause, reconnect_error, request_reconnect
 from sybline.amqp.returning import ReturningWorkers, may_return
+from sybline.amqp.staying import ReasonToStay, stay
 from sybline.amqp.wire import enable_keepalive
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.telemetry.amqp_metrics import AmqpCounts
@@ -103,17 +104,30 @@ class AmqpServer:
         elif self._listener is not None:
             self._listener.close()
 
-    async def wait_for_acks(self, within_s: float, turns: int = 1, *, is_alone: bool = False) -> None:
-        """Stop new deliveries, and close each worker's connections once it has no unacked messages on any member.
+    async def wait_for_acks(
+        self, within_s: float, turns: int = 1, *, is_alone: bool = False, keeps_majority: bool = False
+    ) -> None:
+        """Stop new deliveries, move the workers, and stay for as long as there is a reason (C-6).
 
-        Only the messages of consumers that cannot resume on another member count (C-6). If this member `is_alone`, none
-        can, and the workers of an early turn would have nowhere to go.
+        If this member `is_alone`, no worker can resume elsewhere, and those of an early turn would have nowhere to go.
         """
-        self._context.is_stopping_alone = is_alone
+
+        async def list_reasons() -> list[ReasonToStay]:
+            reasons = self._workers.list_reasons() + self._returning.list_reasons()
+            # The majority comes last, so that it covers the jobs that have begun while the workers moved.
+            return await self.majority.list_reasons() if keeps_majority and not reasons else reasons
+
+        self._context.is_stopping_alone, turns = is_alone, 1 if is_alone else turns
         self._stop_admitting()
-        async with asyncio.TaskGroup() as tasks:
-            draining = tasks.create_task(self._workers.wait_for_workers(within_s, 1 if is_alone else turns))
-            await self._returning.wait(draining, within_s)
+        if not within_s:
+            return
+        with self._returning.watch():
+            async with asyncio.TaskGroup() as tasks:  # A round that waits for the leader must not delay the port.
+                moving = tasks.create_task(self._workers.move_workers(within_s, turns), eager_start=True)
+                if await stay(list_reasons, within_s):
+                    self._workers.warn_of_timeout()
+                    self.majority.warn_of_timeout()
+                moving.cancel()
 
     def _set_reopened(self, is_open: bool) -> None:
         """Open or close the port during a drain, for the workers that cannot move."""

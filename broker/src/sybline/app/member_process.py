@@ -84,7 +84,7 @@ class MemberProcess:
         self._room = MemoryRoom(ProcessMemory(self._clock), self._clock)
         self._hasher = self._build_hasher(earlier.get("passwords.pepper", ()))
         polls = RecentPolls(self._clock)
-        self._member = self._build_member(polls, earlier.get("peer.secret", ()))
+        self._member = self._build_member(polls)
         self._administrator = self._build_administrator(earlier.get("admin.password", ()))
         self._redis: ReloadingSessionStore | None = None
         self._common = EffectiveSettings(lambda: self._member.machine, lambda: self._live.effective)
@@ -286,11 +286,9 @@ class MemberProcess:
         assert self._amqp is not None
         drain_s = 0.0 if self._member.status().removed else self._settings.amqp.drain_s
         ends_s = self._clock.monotonic_s() + limits.CALLS_END_S_MAX + max(0.0, drain_s - limits.AMQP_DRAIN_S_DEFAULT)
-        drained_s, is_alone = self._clock.monotonic_s() + drain_s, self._is_only_member()
+        turns, is_alone = self._settings.amqp.drain_turns, self._is_only_member()
         self._announcing_exit = supervise(self._amqp.majority.announce_exit(), name="exit notice", die=end_process)
-        await self._amqp.wait_for_acks(drain_s, self._settings.amqp.drain_turns, is_alone=is_alone)
-        if not is_alone:
-            await self._amqp.majority.wait(drained_s - self._clock.monotonic_s())
+        await self._amqp.wait_for_acks(drain_s, turns, is_alone=is_alone, keeps_majority=not is_alone)
         await self._amqp.drain(max(0.0, ends_s - self._clock.monotonic_s()))
 
     # --- parts ---
@@ -303,9 +301,9 @@ class MemberProcess:
             room=self._room,
         )
 
-    def _build_member(self, polls: RecentPolls, earlier_secrets: tuple[str, ...]) -> Member:
+    def _build_member(self, polls: RecentPolls) -> Member:
         peer_tls = None if self._tls is None else self._tls.peers
-        settings = member_settings(self._settings, peer_tls, earlier_secrets=earlier_secrets)
+        settings = member_settings(self._settings, peer_tls)
         return Member(
             replace(
                 settings,

@@ -1,15 +1,17 @@
 """A worker's new connection takes over the leases and exclusive queues of its earlier one (T-16)."""
 
 import asyncio
+from itertools import pairwise
 from typing import Any
 
 import pytest
 from msgspec import structs
 
 from sybline.amqp import connection, grace, returning
+from sybline.amqp.staying import ReasonToStay
 from sybline.state_machine import commands as c
 from tests.support import python_client
-from tests.support.amqp import Amqp, Channel, Method, serving_amqp
+from tests.support.amqp import Amqp, Channel, Method
 from tests.support.api_server import ADMIN
 from tests.support.waiting import HANG_S
 from tests.unit.broker.amqp.steps import (
@@ -170,6 +172,27 @@ async def test_stopping_member_admits_only_a_returning_worker_and_waits_for_its_
         await amqp.dial()
 
 
+async def test_stopping_member_logs_its_reasons_to_stay_whenever_they_change(amqp: Amqp, monkeypatch) -> None:
+    def list_logged() -> list[list[str]]:
+        return [each["reasons"] for each in amqp.logs if each["event"] == "amqp_drain_waits"]
+
+    monkeypatch.setattr(returning, "_MOVE_S", 0)
+    monkeypatch.setattr(returning, "_RETURN_S", 3600)
+    worker, _ = await start_jobs(amqp, b"job")
+    stopping = asyncio.create_task(amqp.server.wait_for_acks(3600))
+    await worker.client.wait_for_end()
+    await until(lambda: list_logged()[-1] == [ReasonToStay.BUSY_WORKERS, ReasonToStay.ABSENT_WORKERS])
+    for client in amqp.clients:
+        await client.drop()
+    await until(lambda: list_logged()[-1] == [ReasonToStay.ABSENT_WORKERS])
+    [job] = await fetch_resumed(later := await connect(amqp, 1, connections=[0]))
+    await until(lambda: list_logged()[-1] == [ReasonToStay.RETURNED_WORKERS])
+    later.send("basic.ack", delivery_tag=job["delivery_tag"])
+    await stopping
+    assert list_logged()[-1] == []
+    assert all(before != after for before, after in pairwise(list_logged()))
+
+
 async def test_stopping_member_keeps_the_connections_on_which_an_unmoved_job_may_send(amqp: Amqp, monkeypatch) -> None:
     monkeypatch.setattr(returning, "_MOVE_S", 3600)
     worker, _ = await start_jobs(amqp, b"job")
@@ -240,22 +263,6 @@ async def test_stopping_member_closes_the_other_consumers_of_the_worker(amqp: Am
     await until(lambda: (counts(amqp), counts(amqp, "other")) == ((0, 1), (1, 0)))
 
 
-async def test_stopping_member_waits_until_all_members_can_resume() -> None:
-    async with serving_amqp(version=10) as amqp:
-        worker, _ = await start_jobs(amqp, b"job")
-        await amqp.server.wait_for_acks(0.3)
-        assert amqp.connection_of(worker.client).is_open
-        assert [each["event"] for each in amqp.logs].count("amqp_drain_timed_out") == 1
-
-
-async def test_connection_from_before_the_upgrade_passes_its_queue_on_afterwards() -> None:
-    async with serving_amqp(version=10) as amqp:
-        await fill(await connect(amqp, 0), "own", b"command", exclusive=True)
-        assert ending(await (await connect(amqp, 1)).ask("queue.declare", queue="own", exclusive=True))[1] == 405
-        amqp.api.log.apply(c.RaiseVersion(11))
-        assert await drain(await connect(amqp, 2, connections=[0]), "own") == [b"command"]
-
-
 async def test_member_without_a_leader_sends_the_worker_on_and_keeps_its_jobs(member: Amqp, monkeypatch) -> None:
     monkeypatch.setattr("sybline.limits.RESUMABLE_LEADERLESS_S_MAX", 0.02)
     monkeypatch.setattr(grace, "_POLL_S", 0.01)
@@ -305,11 +312,10 @@ async def test_invalid_or_repeated_identity_is_rejected(member: Amqp, identity: 
     assert ending(await (await member.dial()).log_in(properties={"sybline.resume": identity})) == ("connection", 530)
 
 
-@pytest.mark.parametrize("name", [RESUME, "amq.sybline.capability"])
-async def test_plain_client_reaches_a_queue_with_the_name_of_an_extension(member: Amqp, name: str) -> None:
+async def test_plain_client_reaches_a_queue_with_the_name_of_an_extension(member: Amqp) -> None:
     async with python_client.connect(member.api) as broker:
-        await broker.create_queue(name)
-        await broker.publish(name, b"job")
+        await broker.create_queue(RESUME)
+        await broker.publish(RESUME, b"job")
     channel = await member.channel()
-    assert (await channel.call("queue.declare", queue=name, passive=True))["message_count"] == 1
-    assert (await channel.call("basic.get", queue=name)).body == b"job"
+    assert (await channel.call("queue.declare", queue=RESUME, passive=True))["message_count"] == 1
+    assert (await channel.call("basic.get", queue=RESUME)).body == b"job"
