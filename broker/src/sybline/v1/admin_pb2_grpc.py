@@ -190,7 +190,7 @@ class AdminServicer:
 
     def GetExpiry(self, request, context):
         """Say whether a restore has suspended TTLs, queue expiry and retention, and what they would delete now. This and the
-        next method need ManageCluster, and release 0.6.0.
+        next method need ManageCluster.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -117,7 +117,6 @@ class ExchangesServicer:
     def TraceRoute(self, request, context):
         """Explain where a message would go, and its dead letters, without publishing it. It does not check the permission to
         publish. Needs the permissions of GetExchange; in a default exchange, those of Queues.GetQueue on the routing key.
-        Members of release 0.3.0 respond with UNIMPLEMENTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -186,18 +186,16 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeclareQueue(self, request, context):
-        """Create a queue, or check that it exists with the specified options and keys. Needs CreateQueue, and AddRoutingKey
-        for more than one routing key. Members of release 0.2.0 respond with UNIMPLEMENTED, and while the cluster has such
-        a member, any option besides the limits fails with MEMBERS_TOO_OLD.
+        """Like DefineQueue, without a type and arguments. It only serves clients of release 0.11.0; use DefineQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DefineQueue(self, request, context):
-        """Like DeclareQueue, with a type and arguments as in AMQP. With `replace`, an existing queue gets a whole new
-        definition and keeps its messages, which needs all members to run release 0.5.0. Needs the same permissions.
-        Earlier members respond with UNIMPLEMENTED.
+        """Create a queue, or check that it exists with the specified options and keys, and with a type and arguments as in
+        AMQP. With `replace`, an existing queue gets a whole new definition and keeps its messages. Needs CreateQueue, and
+        AddRoutingKey for more than one routing key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -206,7 +204,6 @@ class QueuesServicer:
     def ConfigureQueue(self, request, context):
         """Change the specified options of a queue, and keep the others. Its messages are kept, even above a new limit. A
         program that declares the queue with the options that it was created with still gets OK. Needs CreateQueue.
-        Members of release 0.2.0 respond as to DeclareQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -214,7 +211,7 @@ class QueuesServicer:
 
     def ConfigureGroups(self, request, context):
         """Pause or resume single groups of a queue, or give them limits of their own; all of them or none. Other groups and
-        other options stay as they are. Needs CreateQueue, and release 0.7.0 on all members.
+        other options stay as they are. Needs CreateQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -228,15 +225,16 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateQueue(self, request, context):
-        """Like DeclareQueue, with limits only; release 0.2.0 has it too. It matches a queue with any other options. Needs
-        the same permissions.
+        """Like DeclareQueue, with limits only. It matches a queue with any other options. It only serves clients of
+        release 0.11.0; use DefineQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateQueue(self, request, context):
-        """Like ConfigureQueue, but replaces all limits and keeps the other options; release 0.2.0 has it too.
+        """Like ConfigureQueue, but replaces all limits and keeps the other options. It only serves clients of release 0.11.0;
+        use ConfigureQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -296,7 +294,7 @@ class QueuesServicer:
 
     def FindMessages(self, request, context):
         """The next four scan a queue for the messages that match a filter; see ScanProgress. Each needs PeekQueue on the
-        queue. Members before release 0.7.0 respond with UNIMPLEMENTED, so none of them can ignore a filter.
+        queue.
 
         Read the matching messages of a queue or a stream, without leasing them.
         """
@@ -328,7 +326,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RunMatching(self, request, context):
-        """The next three need PurgeQueue on the queue, and state version 8.
+        """The next three need PurgeQueue on the queue.
 
         End the delay or the backoff of the matching messages. Without `ids` this is a scan, and also needs PeekQueue.
         """
@@ -337,7 +335,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RescheduleMessages(self, request, context):
-        """Changes when scheduled or delayed messages are due, and nothing else. Needs PurgeQueue, and state version 9.
+        """Changes when scheduled or delayed messages are due, and nothing else. Needs PurgeQueue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -359,15 +357,14 @@ class QueuesServicer:
 
     def ClaimOrphan(self, request, context):
         """For a worker that stores results: claim a job whose worker died at its last attempt, for 30 s. It stays a dead
-        letter. Needs the permission to consume the queue. Members before release 0.10.0 respond with UNIMPLEMENTED.
+        letter. Needs the permission to consume the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroups(self, request, context):
-        """List the largest groups of a queue, which needs no scan. Needs PeekQueue on the queue. Members before release 0.7.0
-        respond with UNIMPLEMENTED.
+        """List the largest groups of a queue, which needs no scan. Needs PeekQueue on the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -375,7 +372,7 @@ class QueuesServicer:
 
     def ListJobFigures(self, request, context):
         """List the last hour of each job name, in the queues with `job_figures`. The figures are up to 5 s old. Needs PeekQueue
-        on each queue. Members before release 0.8.0 respond with UNIMPLEMENTED.
+        on each queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -383,15 +380,14 @@ class QueuesServicer:
 
     def FindJobRuns(self, request, context):
         """Search the history of a queue with `job_history_ms`, newest first. It is a scan: see ScanProgress. A run appears
-        within 2 s of its end. Needs PeekQueue on the queue. Members before release 0.9.0 respond with UNIMPLEMENTED.
+        within 2 s of its end. Needs PeekQueue on the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSchedules(self, request, context):
-        """List the periodic jobs of the queues that the caller may see, by queue and name. Members before release 0.8.0
-        respond to this and the next two methods with UNIMPLEMENTED.
+        """List the periodic jobs of the queues that the caller may see, by queue and name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -441,8 +437,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TrimStream(self, request, context):
-        """End the grace period of a lowered retention now. Also OK if there is none. Needs PurgeQueue on the stream, and
-        release 0.6.0 on all members.
+        """End the grace period of a lowered retention now. Also OK if there is none. Needs PurgeQueue on the stream.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -102,7 +102,7 @@ class VhostsServicer:
     def ApplyChanges(self, request, context):
         """Make up to 20,000 changes in the call's virtual host at one instant, or only report what they would do. Each has the
         permissions and errors of its own method, and if one is rejected or together they exceed a limit,
-        none is made. Needs release 0.6.0: on all members, or for a dry run on this one.
+        none is made.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
