@@ -7,7 +7,6 @@ import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
-from unittest import mock
 
 from sybline import limits
 from sybline.api.server import ApiServer
@@ -29,7 +28,7 @@ from sybline.util.memory_budget import MemoryBudget
 from sybline.util.memory_room import MemoryRoom
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.engines import DIRECT, ENGINE
+from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_log import MemoryLog
 from tests.support.ports import free_port
@@ -75,12 +74,7 @@ def build_server(
     reflection: bool = False,
     **more: Any,
 ) -> ApiServer:
-    """Return a server that has just enough open files for grpcio's relays, or with DIRECT one too few."""
-    connections = limits.CLIENT_CONNECTIONS_MAX
-    files = limits.OWN_OPEN_FILES_MAX + 3 * connections - (engine == DIRECT)
-    more |= {"engine": engine.removesuffix("-direct"), "max_connections": connections}
-    with mock.patch("sybline.api.server.open_files_max", return_value=files):
-        return ApiServer(api_context, host=host, port=port, reflection=reflection, **more)
+    return ApiServer(api_context, host=host, port=port, reflection=reflection, engine=engine, **more)
 
 
 class Api:

@@ -12,12 +12,10 @@ import pika
 import pytest
 
 from sybline.cli.main import main
-from sybline.state_machine import versions
 from tests.support.backups import Store, succeeded
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.rabbitmq_exports import ONE_VHOST, WHOLE_BROKER
 from tests.unit.broker.rest.rest_site import request
-from tests.upgrades.mixed.released_output import wait_for_version
 
 pytestmark = [
     pytest.mark.integration,
@@ -73,7 +71,7 @@ async def test_amqp_client_works_with_a_user_imported_from_rabbitmq(
 # and `old-http`, and over HTTP into `http-http`. Then each queue got a message, `tuned` of `old-command` a retry delay,
 # and `tuned` of `http-http` the binding below.
 BACKUP = ROOT / "tests/data/fourth_release/imported.tar.xz"
-BINDING_ID, BINDING_ARGUMENTS = "k~67ddf116d3d3", {"x-match": "any", "size": 5}
+BINDING_ARGUMENTS = {"x-match": "any", "size": 5}
 OLD_QUEUES: dict[str, dict[str, Any]] = {
     "capped": {"x-queue-type": "classic"},
     "timed": {"x-queue-type": "classic", "x-queue-mode": "lazy", "x-max-priority": 3},
@@ -109,7 +107,6 @@ async def test_reimporting_definitions_repairs_queues_imported_by_release_0_4_an
         archive.extractall(tmp_path)
     succeeded(await Store(str(tmp_path / "store")).restore(cluster[1], "--suspend-expiry"))
     await cluster.start_and_wait()
-    await wait_for_version(cluster, versions.KNOWN)
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     server = ["--server", cluster[1].address, "--user", ADMIN]
     login = {"authorization": f"Basic {base64.b64encode(f'{ADMIN}:{ADMIN_PASSWORD}'.encode()).decode()}"}
@@ -128,14 +125,11 @@ async def test_reimporting_definitions_repairs_queues_imported_by_release_0_4_an
         (file := tmp_path / "export.json").write_text(json.dumps(build_export(*vhosts)))
         return ["definitions", "import", str(file), "--all-vhosts"]
 
-    between = "bindings/http-http/e/amq.headers/q/tuned"
-    assert (await ask("GET", f"{between}/{BINDING_ID}"))["arguments"] == BINDING_ARGUMENTS
-    await ask("DELETE", f"{between}/{BINDING_ID}")
-    assert await ask("GET", between) == [], "the id that release 0.4.0 gave the binding still works"
-    [note] = (await run(*importing("old-command"), "--repair"))["omissions"]
-    assert "repaired, and keeps options that the export lacks (retry_delay_ms" in note["reason"]
-    await ask("POST", "definitions", build_export("old-http", "http-http"))
-    vhosts = ("old-command", "old-http", "http-http")
+    [binding] = await ask("GET", "bindings/http-http/e/amq.headers/q/tuned")
+    assert binding["arguments"] == BINDING_ARGUMENTS
+    assert [each["messages"] for each in await ask("GET", "queues/old-command")] == [1] * len(OLD_QUEUES)
+    vhosts = ("old-http", "http-http")
+    await ask("POST", "definitions", build_export(*vhosts))
     assert (await run(*importing(*vhosts)))["changes"] == []
     for vhost in vhosts:
         listed = {each["name"]: (each["arguments"], each["messages"]) for each in await ask("GET", f"queues/{vhost}")}

@@ -95,24 +95,21 @@ async def test_client_connections_cannot_exhaust_descriptors_for_storage_and_pee
             assert await client.drain(QUEUE) == taken
 
 
-@pytest.mark.parametrize(("wanted", "accepted"), [(20_000, 60), (21, 21), (20, 20)])
-async def test_grpcio_relays_only_if_that_costs_no_connection(
+@pytest.mark.parametrize(("wanted", "accepted"), [(20_000, 60), (21, 21)])
+async def test_grpcio_accepts_a_connection_for_each_free_file_up_to_its_setting(
     tmp_path: Path,
     allow_open_files: Callable[[int], None],
     flood: Callable[[int, int], list[socket.socket]],
     wanted: int,
     accepted: int,
 ) -> None:
-    """REST takes 20 of the 80 files. Release 0.10.0 accepts a connection for each of the others."""
+    """REST takes 20 of the 80 files."""
     allow_open_files(limits.OWN_OPEN_FILES_MAX + CONNECTIONS)
     settings = {"SYBLINE_GRPC__ENGINE": "grpcio", "SYBLINE_GRPC__MAX_CONNECTIONS": str(wanted)}
     with Cluster(tmp_path / "members", members=1, settings=settings) as cluster:
         cluster[1].start()  # A probe of its readiness would take a connection.
         await wait_for(lambda: "member_started" in cluster[1].log_text(), what="the start")
         assert sum(map(is_served, flood(cluster[1].grpc_port, CONNECTIONS))) == accepted
-        warnings = [line for line in cluster[1].log_text().splitlines() if "grpc_relay_disabled" in line]
-    advice = f"(ulimit -Hn) to {512 + 2_000 + 3 * wanted}, or lower grpc.max_connections to 20"
-    assert [advice in each for each in warnings] == ([True] if wanted > 20 else [])
 
 
 def is_served(connection: socket.socket) -> bool:

@@ -91,7 +91,7 @@ def sybline(
         leader = asyncio.run(cluster.start_and_wait())
         password = directory / "guest-password"
         password.write_text(GUEST)
-        add = (SYBLINE, "users", "add", GUEST, "--role", "ROOT", "--new-password-file", password)
+        add = (SYBLINE, "users", "create", GUEST, "--role", "ROOT", "--new-password-file", password)
         subprocess.run(
             [*add, "--server", cluster[leader].address, "--user", ADMIN],
             env={**os.environ, "SYB_PASSWORD": ADMIN_PASSWORD},

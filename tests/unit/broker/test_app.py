@@ -36,7 +36,7 @@ def test_caught_up_member_stays_ready_while_applying_new_entries(
             recovery_waits_for="",
         )
         machine = SimpleNamespace(is_bootstrapped=True)
-        member = SimpleNamespace(status=lambda: status, machine=machine)
+        member = SimpleNamespace(status=lambda: status, machine=machine, why_below_floor=lambda: "")
         monkeypatch.setattr(broker, "_member", member)
         return broker.ready()
 

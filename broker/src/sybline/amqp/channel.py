@@ -17,7 +17,6 @@ from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader, PendingPublish
 from sybline.amqp.context import Client, wait_for_commit_result
-from sybline.amqp.handshake import build_connection_start
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
 from sybline.amqp.order import OperationOrder
 from sybline.amqp.orphans import OrphanPolls
@@ -28,7 +27,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import CAPABILITY_QUEUE, ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.jobs.endings import Ending
@@ -140,8 +139,6 @@ class AmqpChannel:
             self._set_slots(method)
         elif isinstance(method, methods.QueueDeclare) and method.queue == ORPHANS_QUEUE:
             self._orphans.poll(method)
-        elif isinstance(method, methods.QueueDeclare) and _asks_for_capability(method):
-            self._report_capability(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())
@@ -311,15 +308,6 @@ class AmqpChannel:
         if not method.no_wait:
             self._client.send(self.number, methods.QueueDeclareOk(ERROR_QUEUE, 0, 0))
 
-    def _report_capability(self, method: methods.QueueDeclare) -> None:
-        """Say whether a new connection would get a capability, since connection.start cannot be repeated."""
-        if not isinstance(name := method.arguments.get("capability"), str):
-            raise precondition_failed(f"{CAPABILITY_QUEUE} needs the argument capability, a name")
-        properties = build_connection_start(self._client.context, has_certificate=False).server_properties
-        if not method.no_wait:
-            count = int(properties["capabilities"].get(name, False))
-            self._client.send(self.number, methods.QueueDeclareOk(CAPABILITY_QUEUE, count, 0))
-
     def _set_slots(self, method: methods.QueueDeclare) -> None:
         """Set the prefetch of the whole channel. Unlike basic.qos, this can set 0, and an order of queues (T-14)."""
         slots, order = method.arguments.get("slots"), method.arguments.get("order", [])
@@ -450,8 +438,3 @@ async def _handle_channel_flow(method: methods.ChannelFlow) -> methods.ChannelFl
 
 async def _handle_access_request(_: methods.AccessRequest) -> methods.AccessRequestOk:
     return methods.AccessRequestOk(ticket=1)
-
-
-def _asks_for_capability(method: methods.QueueDeclare) -> bool:
-    """Without the argument, the declaration is that of a queue, because gRPC can create one of that name."""
-    return method.queue == CAPABILITY_QUEUE and method.arguments.get("capability") is not None

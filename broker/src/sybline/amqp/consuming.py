@@ -228,10 +228,9 @@ class ChannelConsumers:
 
     def check_timeout(self, now_s: float) -> None:
         """Close the channel if a message is unacked for too long. Call this periodically."""
-        most_s = math.inf
-        shortest_s = min([most_s, *(each.ack_timeout_s for each in self._open if each.consumer.unacked)])
+        shortest_s = min((each.ack_timeout_s for each in self._open if each.consumer.unacked), default=math.inf)
         for owner, age_s in chain(self.tags.older_than(shortest_s, now_s), self._list_resumed_ages()):
-            if age_s > (timeout_s := min(owner.ack_timeout_s, most_s)):
+            if age_s > (timeout_s := owner.ack_timeout_s):
                 self.has_timed_out = True
                 text = f"delivery acknowledgement on channel {self._channel} timed out after {timeout_s:g} s"
                 self._fail(precondition_failed(f"{text}; raise {owner.timeout_source}"))
@@ -332,10 +331,8 @@ class ChannelConsumers:
         return any(self._needs_drain(owner) for owner, _ in self.tags.unacked.values())
 
     def _needs_drain(self, owner: AmqpConsumer) -> bool:
-        """Before the state version has risen, the other members may be unable to resume the consumer."""
-        cannot_move = self._context.is_stopping_alone or self._client.has_returned
-        has_successor = not cannot_move
-        return not (owner.consumer.is_resumable and has_successor)
+        """Return whether the consumer cannot resume on another member."""
+        return not owner.consumer.is_resumable or self._context.is_stopping_alone or self._client.has_returned
 
     def stop(self) -> None:
         """Send nothing more, because the channel is closing."""

@@ -172,8 +172,7 @@ class ContentReader:
         The delay header is ignored, because the delay has already passed. The CC header affects routing only if the
         message is later dead-lettered.
         """
-        machine = self._client.machine()
-        if machine.decide(self._client.login, MOVE_MESSAGES):
+        if self._client.machine().decide(self._client.login, MOVE_MESSAGES):
             text = f"the migration header {ORIGIN_HEADER} needs the tag impersonator or the role ROOT"
             raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
         if self.target.method.exchange:
@@ -181,7 +180,7 @@ class ContentReader:
                 f"the header {ORIGIN_HEADER} is allowed only when publishing to the default exchange"
             )
         moved_from, properties = split_migration_header(values, headers[ORIGIN_HEADER])
-        has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(machine.version, headers)
+        has_copies = check_cc_headers(headers)
         self.target, self._last_method = (
             PublishDestination(self.target.method, self.target.destination, moved_from),
             b"",
@@ -222,9 +221,7 @@ class ContentReader:
             if SEQUENCE_HEADER in headers:
                 properties = self._take_sequence(values, headers)
             self._delivery_options = read_delivery_options(values, headers)
-            has_copies = ("CC" in headers or "BCC" in headers) and check_cc_headers(
-                self._client.machine().version, headers
-            )
+            has_copies = check_cc_headers(headers)
         is_impersonated = check_user_id(values, self._client)
         if self._reply_to == _DIRECT_REPLY_TO:
             if not self.reply_queue:

@@ -16,7 +16,7 @@ from sybline.service.activity import ActivityDirectory
 CALLS_MAX: Final = 24  # Of each list in `AwaitedQueues`, so that those of all members fit into one note.
 _DEADLINE_S: Final = 1.0  # Of each request to the leader.
 _STOPS_KEY: Final = msgpack.encode(("drain", "stops"))
-_TURNS_KEY: Final = msgpack.encode(("drain", "turns"))  # Release 0.7.0 ignores it, and pauses all workers at once.
+_TURNS_KEY: Final = msgpack.encode(("drain", "turns"))
 _EXITS_KEY: Final = msgpack.encode(("drain", "exits"))  # Unlike a stop, an exit pauses no worker.
 _AWAITED_KEY: Final = msgpack.encode(("drain", "awaited"))
 

@@ -15,7 +15,6 @@ from sybline.amqp_codec.extensions import (
     PING_CAPABILITY,
     RESUME_CAPABILITY,
     SLOTS_CAPABILITY,
-    UPGRADES_CAPABILITY,
 )
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
@@ -44,10 +43,14 @@ _CAPABILITIES: Final = (
     "direct_reply_to",
     ORPHANS_CAPABILITY,
     PING_CAPABILITY,
-    UPGRADES_CAPABILITY,
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
     RESUME_CAPABILITY,
+    ORIGIN_HEADER,
+    KEY_EXPIRY_CAPABILITY,
+    SEQUENCE_HEADER,
+    JOB_HISTORY_CAPABILITY,
+    JOBS_CAPABILITY,
 )
 # Every member reports these for each of its connections every few seconds, so they are few and short.
 _LISTED_PROPERTIES: Final = ("connection_name", "product", "version", "platform")
@@ -57,18 +60,13 @@ TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME
 
 
 def build_connection_start(context: AmqpContext, *, has_certificate: bool) -> methods.ConnectionStart:
-    """Return connection.start, which lists this member's capabilities."""
+    """Return connection.start. It lists what the program supports, because the state may still be replaying."""
     properties = {
         "product": "Sybline",
         "version": context.version,
         "platform": "Python",
         "cluster_name": context.api_context.cluster_id,
-        "capabilities": dict.fromkeys(_CAPABILITIES, True)
-        | {ORIGIN_HEADER: True}
-        | {KEY_EXPIRY_CAPABILITY: True}
-        | {SEQUENCE_HEADER: True}
-        | {JOB_HISTORY_CAPABILITY: True}
-        | {JOBS_CAPABILITY: True},
+        "capabilities": dict.fromkeys(_CAPABILITIES, True),
     }
     external = b" EXTERNAL" if has_certificate and context.api_context.certificates is not None else b""
     return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN" + external, b"en_US")

@@ -69,7 +69,6 @@ class OrphanPolls:
         if self._consumers.is_resumable:  # Its worker may have lost only its connection, and still be running it.
             number = self._client.machine().queue_number(self._client.login.queue_key(orphan.queue))
             properties = add_receipt(properties, self._client, number, orphan.position, row)
-        if orphan.cause is not None:
-            properties = add_header(properties, CAUSE_HEADER, orphan.cause)
+        properties = add_header(properties, CAUSE_HEADER, orphan.cause)
         append_message(chunks, self._channel, method, properties, row.bodies, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))

@@ -2,33 +2,29 @@
 
 from typing import Final
 
-JOBS_CAPABILITY: Final = "sybline.jobs"  # In connection.start: the cluster has everything below.
+JOBS_CAPABILITY: Final = "sybline.jobs"  # In connection.start: the member knows the names up to the next capability.
 JOB_DEFAULTS_ARGUMENT: Final = "x-sybline-job-defaults"  # Of a passive queue.declare.
 ERROR_QUEUE: Final = "amq.sybline.error"  # Declaring it sets the error text of a delivery's nack or reject.
 LAST_ATTEMPT_HEADER: Final = "x-last-attempt"  # Of a delivery that another nack would dead-letter.
 RETURN_DUPLICATE_HEADER: Final = "x-return-duplicate"  # Of a publish that wants a basic.return if it is dropped.
 DUPLICATE_TEXT: Final = "DUPLICATE"  # The reply text of that return.
-# These two are newer than the capability. A member of 0.8.0 ignores the argument, and sends no such header.
 FREE_KEY_ARGUMENT: Final = "x-sybline-free-key"  # Of a passive queue.declare: the unique key of a finished job.
 REDRIVEN_HEADER: Final = "x-sybline-redriven"  # Of a delivery that has come back from the dead letters.
-JOB_HISTORY_CAPABILITY: Final = "sybline.job-history"  # The cluster also has the next argument.
+JOB_HISTORY_CAPABILITY: Final = "sybline.job-history"  # The member applies the next argument.
 JOB_HISTORY_ARGUMENT: Final = "x-sybline-job-history"  # With the job defaults: their `job_history_ms`.
-KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The cluster reads the header `x-unique-expires`.
-# Of a passive queue.declare, whose count then includes delayed messages. A member of 0.8.0 ignores it.
+KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The member reads the header `x-unique-expires`.
+# Of a passive queue.declare, whose count then includes delayed messages.
 COUNT_DELAYED_ARGUMENT: Final = "x-sybline-count-delayed"
 SLOTS_CAPABILITY: Final = "sybline.slots"  # The member knows the next name.
 SLOTS_QUEUE: Final = "amq.sybline.slots"  # Declaring it sets the `slots` of a channel, and the `order` of its queues.
 ORPHANS_CAPABILITY: Final = "sybline.orphans"  # The member knows the next name.
 # Declaring it asks for a job whose worker died at its last attempt. That comes as a basic.return from this exchange.
 ORPHANS_QUEUE: Final = "amq.sybline.orphans"
-JOB_LIMITS_CAPABILITY: Final = "sybline.job-limits"  # The member applies the next two arguments, or rejects them.
+JOB_LIMITS_CAPABILITY: Final = "sybline.job-limits"  # The member applies the next two arguments.
 JOB_LIMITS_ARGUMENT: Final = "x-sybline-job-limits"  # With the job defaults: a table of the application's limits.
 KEEP_LIMITS_ARGUMENT: Final = "x-sybline-keep-limits"  # They apply only to a queue that has never had any.
 # If a client has a property of this name too, the member answers each of its heartbeats at once.
 PING_CAPABILITY: Final = "sybline.ping"
-UPGRADES_CAPABILITY: Final = "sybline.upgrades"  # The member knows the next name.
-# Its declaration counts one message if the cluster now has the argument `capability`, as after an upgrade.
-CAPABILITY_QUEUE: Final = "amq.sybline.capability"
 # For a client with this property, a basic.return with the next code and the reason precedes a numbered message's nack.
 # If it pings, it also gets connection.unblocked during a slow upload.
 NOTICES_PROPERTY: Final = "sybline.notices"

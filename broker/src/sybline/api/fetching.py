@@ -125,8 +125,7 @@ class Fetcher:
         try:
             await fetch.wait(wake, within_s)
         except asyncio.CancelledError:
-            if self._can_requeue():
-                fetch.abandon()
+            fetch.abandon()
             raise
         if fetch.has_asked:
             with suppress(NotApplied):  # The messages are then leased once they are ready.
@@ -141,23 +140,14 @@ class Fetcher:
 
     def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> Awaitable[bytes]:
         """Lease the ready messages, and return the encoded response."""
-        # Before that state version, every fetch is treated as a retry.
-        repeats = is_repeated
-        fetch = Fetch(self._multiplexer, self._build_lease(call, queue, amount, repeats=repeats))
+        fetch = Fetch(self._multiplexer, self._build_lease(call, queue, amount, repeats=is_repeated))
         fetch.submit(call.remaining_s())
         return self._deliver(call, queue, fetch, is_repeated=is_repeated)
-
-    def _can_requeue(self) -> bool:
-        """Return whether the cluster's state version supports requeuing messages that never reached the client.
-
-        If it does not, they stay leased, and the session's next fetch returns them.
-        """
-        return True
 
     async def _deliver(self, call: Call, queue: str, fetch: Fetch, *, is_repeated: bool) -> bytes:
         """Encode the messages of a lease. Requeue them if the response does not reach the client."""
         # After a retry, the client may already be processing some of these messages.
-        requeues = not is_repeated and self._can_requeue()
+        requeues = not is_repeated
         try:
             deliveries = await fetch.result()
             if isinstance(deliveries, Rejected):

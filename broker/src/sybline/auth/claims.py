@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from sybline import limits
-from sybline.auth.https import quote_for_log
+from sybline.util.text import quote_for_log
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
 from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, worst_case_regexes
 from sybline.state_machine.commands import Expressions, Scope

@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from sybline.auth.claims import LoginRejectedError, check_identity_name
-from sybline.auth.https import quote_for_log
+from sybline.util.text import quote_for_log
 from sybline.conventions.identities import CERTIFICATES
 from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
 from sybline.tls.files import Pem

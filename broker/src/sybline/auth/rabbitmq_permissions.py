@@ -1,12 +1,7 @@
-"""Converts a RabbitMQ user's permission regexes to a Sybline role that grants no additional access.
+"""Reads the stored roles that release 0.4.0 generated from a RabbitMQ user's permission regexes (ADR-0026).
 
-Only a cluster with members of release 0.4.0 or earlier needs this. Later releases evaluate the regexes directly
-(ADR-0026).
-
-RabbitMQ has one regex each for `configure`, `write` and `read`, and calls the default exchange `amq.default`. A role's
-allow list has `QUEUE` entries for the default exchange, and `EXCHANGE/ROUTING_KEY` entries for other exchanges. A
-wildcard such as `orders*` therefore matches both queues and exchanges. Where that would grant more than RabbitMQ does,
-the role lists the queues and exchanges from the RabbitMQ definitions export by name.
+RabbitMQ has one regex each for `configure`, `write` and `read`, and calls the default exchange `amq.default`. Such a
+role's allow list has `QUEUE` entries for the default exchange, and `EXCHANGE/ROUTING_KEY` entries for other exchanges.
 """
 
 from collections.abc import Collection, Iterable

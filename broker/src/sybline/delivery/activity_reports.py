@@ -1,8 +1,7 @@
 """Collects member-local statistics on the leader: channels, exchange rates and the last backup.
 
 As in `consumer_reports.py`, members report periodically in notes, which are payloads piggybacked on read-index
-requests, and any member can ask the leader. The leader does not read the values. A leader before release 0.4.0 responds
-with an empty note.
+requests, and any member can ask the leader. The leader does not read the values.
 """
 
 from collections import OrderedDict
@@ -82,7 +81,7 @@ class ReportedActivity:
         return b""
 
     def record_backup_if_newer(self, encoded: bytes) -> None:
-        """Record a reported backup if it is the newest so far. Older leaders send an empty `encoded`."""
+        """Record a reported backup if it is the newest so far. An empty note has none."""
         if encoded:
             self.backup = max(self.backup, _backups.decode(encoded))
 

@@ -81,8 +81,8 @@ class Batcher:
         batch.weight += weight
         batch.bytes += size
 
-    def flush(self, add: AddProposal, version: int) -> None:
-        """Propose all commands: in batches, or separately if the state version does not support batches."""
+    def flush(self, add: AddProposal) -> None:
+        """Propose all batches. One with a single command is proposed as that command."""
         batches, self._batches = self._batches, []
         self._open.clear()
         for batch in batches:
@@ -91,8 +91,7 @@ class Batcher:
                     batch.sort_by_destination()
                 self._propose(add, self._kind(tuple(batch.commands)), batch.deadline_s, batch.callbacks)
             else:
-                for command, on_outcome in zip(batch.commands, batch.callbacks, strict=True):
-                    self._propose(add, command, batch.deadline_s, (on_outcome,))
+                self._propose(add, batch.commands[0], batch.deadline_s, batch.callbacks)
 
     def _propose(
         self, add: AddProposal, command: AnyCommand, deadline_s: float, callbacks: Sequence[OnOutcome]

@@ -51,7 +51,6 @@ class ConsumerIdentity(NamedTuple):
     queue: str
     login: Caller  # The client's session, which must stay valid.
     holder: Caller  # The consumer's own session, which holds its leases.
-    has_session: bool  # If False, the first lease opens the holder's session.
     subscription: str = ""  # The name under which the client's next consumer continues this one (T-9).
     is_poller: bool = False  # It has no credit and no subscription, and leases only with `fetch`.
 
@@ -121,7 +120,8 @@ class Consumer:
         self._multiplexer = multiplexer
         self._machine = machine
         self._clock = clock
-        self.queue, self.login, self.holder, self._has_session, self.subscription, self.is_poller = identity
+        self.queue, self.login, self.holder, self.subscription, self.is_poller = identity
+        self._has_session = False  # The first lease opens the holder's session.
         self.key = self.login.queue_key(self.queue)
         self.priority = 0  # See `LeaseRequester`. The adapter sets it before it grants credit.
         self.own_timeout_ms = 0  # It overrides the queue's consumer timeout. The adapter sets these two as well.
@@ -416,7 +416,7 @@ class Consumer:
         self._others.clear()
         ranges = len(acked) + sum([len(each.ranges) for each in commands])
         if acked:
-            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, True))
+            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), batch=True, is_final=True))
         if commands:
             marks = self._take_endings(commands) if self._endings else ()
             weighed = [part for command in (*marks, *commands) for part in self._split_commands(command)]

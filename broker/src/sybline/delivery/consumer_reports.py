@@ -2,8 +2,7 @@
 
 The address and prefetch of a consumer are not in the replicated state: only the member that serves it knows them. So
 each member reports its consumers to the leader periodically, and any member can ask the leader. Reports and queries are
-notes: payloads piggybacked on a read-index request (`ReplicatedLog.barrier`). A leader of release 0.2.0 ignores them
-and responds with an empty note.
+notes: payloads piggybacked on a read-index request (`ReplicatedLog.barrier`).
 """
 
 from collections import OrderedDict

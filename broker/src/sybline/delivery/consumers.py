@@ -80,7 +80,7 @@ class Consumers:
         `is_sole`, it is an exclusive consumer (F-13).
 
         Raises:
-            SyblineError: there is no leader, or some members are too old for consumers.
+            SyblineError: there is no leader.
         """
         self._multiplexer.room.admit("consumers")
         holder = Caller(login.principal, self.new_id(id_prefix))
@@ -93,7 +93,7 @@ class Consumers:
         subscribes = is_sole or self._machine().tracks_consumers(login.queue_key(queue))
         if not subscribes and (rejected := self._machine().check_fetch(login.queue_key(queue))) is not None:
             return rejected
-        consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, False, subscription), on_change)
+        consumer = self._register_consumer(ConsumerIdentity(queue, login, holder, subscription), on_change)
         self._multiplexer.scheduler.adjust_consumer_count(login.queue_key(queue), 1)
         self.counts.add(login.vhost, 1)
         if subscribes:
@@ -159,13 +159,13 @@ class Consumers:
         if holder.consumer in self._open:
             raise Overloaded("attempts to resume a consumer")
         self._suspended.pop(holder.consumer, None)  # Such an attempt has failed.
-        return self._register_consumer(ConsumerIdentity(queue, login, holder, False, is_poller=True), on_change)
+        return self._register_consumer(ConsumerIdentity(queue, login, holder, is_poller=True), on_change)
 
     def open_reader[C: Consumer](
         self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., C]
     ) -> C:
         """Open a stream reader, which `build` creates from a consumer's arguments. The caller must `close` it."""
-        identity = ConsumerIdentity(queue, login, self._new_caller(login.principal), False)
+        identity = ConsumerIdentity(queue, login, self._new_caller(login.principal))
         reader = build(self._multiplexer, self._machine, self._clock, identity, on_change)
         self._open[identity.holder.consumer] = reader
         self.counts.add(login.vhost, 1)
@@ -245,7 +245,7 @@ class Consumers:
         """Open the session of a connection, under a new id. The adapter must `disconnect` it.
 
         Raises:
-            SyblineError: there is no leader, or some members are too old for connections.
+            SyblineError: there is no leader.
         """
         consumer = self._new_caller("").consumer
         self._connected.add(consumer)

@@ -39,7 +39,7 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
         if not machine().has_dead_letters_awaiting_routing_keys() or replicated.status().role != "leader":
             continue
         queue, wanted = machine().dead_letters_awaiting_routing_keys(KEYS_PER_COMMAND_MAX)
-        if not (keys := await _read_keys(replicated, wanted, machine().version)) and wanted:
+        if not (keys := await _read_keys(replicated, wanted)) and wanted:
             continue
         command = RouteDeadLetters(queue, keys)
         try:
@@ -49,9 +49,7 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
             log.info("dead_letter_keys_not_stored", why=str(error))
 
 
-async def _read_keys(
-    replicated: ReplicatedLog, wanted: list[tuple[int, int]], version: int
-) -> tuple[tuple[int, str, bytes], ...]:
+async def _read_keys(replicated: ReplicatedLog, wanted: list[tuple[int, int]]) -> tuple[tuple[int, str, bytes], ...]:
     """Read (sort key, routing key, headers) from the log for each pending dead letter, skipping unreadable entries."""
     found: list[tuple[int, str, bytes]] = []
     header_bytes = 0
@@ -68,7 +66,6 @@ async def _read_keys(
             number = position % limits.BATCH_MESSAGES_MAX
             if (routing := routing_index.routing_metadata_of(number, size_bytes=1)) is not None:
                 _, headers = next(header_rows.header_runs(number, 1))
-                headers = headers
                 found.append((key, routing.routing_key, headers))
                 if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:
                     return tuple(found)

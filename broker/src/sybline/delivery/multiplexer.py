@@ -296,9 +296,8 @@ class Multiplexer:
         self.scheduler.distribute_leases()
         self._is_flushing = False
         self._routes.clear()
-        version = self._machine().version
-        self._publishes.flush(add, version)
-        self._commands.flush(add, version)
+        self._publishes.flush(add)
+        self._commands.flush(add)
 
 
 def set_outcome(reply: "asyncio.Future[Outcome]", outcome: Outcome) -> None:

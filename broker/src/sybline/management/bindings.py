@@ -1,9 +1,8 @@
 """The binding routes. For a given source and destination, a properties key identifies a binding."""
 
-import hashlib
 from collections.abc import Iterable
 from functools import cache, partial
-from typing import Final, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote, unquote_plus
 
 import msgspec
@@ -25,8 +24,6 @@ from sybline.state_machine.declared.binding_arguments import read_arguments, wri
 from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.queues.routing.exchanges import Binding
 
-_DIGEST_CHARACTERS: Final = 12
-
 
 class BindingBody(msgspec.Struct, kw_only=True):
     """The JSON body of a request that creates a binding."""
@@ -42,14 +39,9 @@ class BindingWithArguments(NamedTuple):
     arguments: bytes
 
     def has_key(self, key: str) -> bool:
-        """Return whether a properties key identifies this binding, in the current format or that of release 0.4.0."""
+        """Return whether a properties key identifies this binding."""
         routing_key, _, digest = key.partition("~")
-        if unquote_plus(routing_key) != self.binding.routing_key:
-            return False
-        return digest in (
-            hash_arguments(self.arguments),
-            hashlib.sha256(self.arguments).hexdigest()[:_DIGEST_CHARACTERS],
-        )
+        return unquote_plus(routing_key) == self.binding.routing_key and digest == hash_arguments(self.arguments)
 
 
 # --- reading ---

@@ -99,7 +99,7 @@ async def _publish_message(request: ManagementRequest, asked: _PublishBody) -> R
     values = _encode_properties(asked.properties or {})
     messages.check_user_id(values, actor)
     headers = decode_table(values.get("headers", b""))
-    has_copies = ("CC" in headers or "BCC" in headers) and messages.check_cc_headers(request.machine.version, headers)
+    has_copies = messages.check_cc_headers(headers)
     stored, delivery_options = (
         amqp_header_set(join_properties(values), has_copies=has_copies),
         messages.read_delivery_options(values, headers),

@@ -125,9 +125,8 @@ async def _enter_vhost_for_put(request: ManagementRequest) -> ManagementRequest:
 async def set_permissions(request: ManagementRequest, user: str, body: PermissionsBody) -> bool:
     """Replace the permissions of a user in the request's virtual host, and return whether it had none."""
     expressions = Expressions(body.configure, body.write, body.read)
-    change = request.permissions.set_permissions
     try:
-        return not await change(request.call, user, expressions)
+        return not await request.permissions.set_permissions(request.call, user, expressions)
     except CallError as error:
         repeated = {"user": user, "vhost": request.vhost, **msgspec.structs.asdict(expressions)}
         if error.reason != HIDDEN_TOPICS or repeated not in iterate_permissions(request, [request], [user]):

@@ -124,37 +124,34 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     for action in SET_PASSWORD_NEEDS:
         await request.authorize(action)
     await request.catch_up()
-    is_root, was_root = _should_have_root_role(request, name, tags), request.names.may(name, ACT_AS_ROOT)
+    loses_root = _check_root_role(request, name, tags)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
     if user is None and password is not None:
         await accounts.create_user(call, name, password)
-    if is_root != was_root:
-        await (accounts.assign_role if is_root else accounts.unassign_role)(call, name, ROOT)
-    if (tags, True) != (((), False) if user is None else (user.tags, user.has_active_tags)):
+    if loses_root:
+        await accounts.unassign_role(call, name, ROOT)
+    if user is None or tags != user.tags or not user.has_active_tags:
         await accounts.set_tags(call, name, tags)
     if user is not None and password is not None:  # Last, because it may end the caller's own session.
         # Nobody can tell whether a hash with another salt is of the same password (U-7).
-        keeps_sessions = imported is not None
-        await accounts.set_password(call, name, password, keeps_sessions=keeps_sessions)
+        await accounts.set_password(call, name, password, keeps_sessions=imported is not None)
     return user is None
 
 
-def _should_have_root_role(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
-    """Return whether a user should have ROOT.
-
-    The `administrator` tag preserves an existing ROOT role. It grants ROOT only while the cluster's state version is
-    too old to derive permissions from tags.
-    """
-    machine = request.machine
+def _check_root_role(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
+    """Check the change, and return whether the user loses ROOT. The tag `administrator` keeps but never grants it."""
     was_root = request.names.may(name, ACT_AS_ROOT)
-    is_root = ADMINISTRATOR in tags and was_root
     # Apply would reject only a later step. Besides, comparing passwords would let the caller guess that of ROOT.
-    if (is_root or was_root) and not request.may(ACT_AS_ROOT):
+    if was_root and not request.may(ACT_AS_ROOT):
         raise forbidden(Action.ASSIGN_ROLE, ROOT)
-    if name == request.user and ADMINISTRATOR not in tags and (was_root or machine.has_tag(name, ADMINISTRATOR)):
+    if (
+        name == request.user
+        and ADMINISTRATOR not in tags
+        and (was_root or request.machine.has_tag(name, ADMINISTRATOR))
+    ):
         raise ManagementError(400, "user {} cannot remove its own administrator tag; ask another administrator", name)
-    return is_root
+    return was_root and ADMINISTRATOR not in tags
 
 
 async def _find_new_password(

@@ -13,7 +13,7 @@ from sybline.service.validation import (
     check_role_name,
     check_user_name,
 )
-from sybline.state_machine import commands, versions
+from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
 from sybline.state_machine.commands import PasswordHash, Permission
@@ -75,13 +75,12 @@ class AccountOperations:
     async def end_sessions(self, call: Call, name: str, session: bytes = b"", reason: str = "") -> int:
         """End one session of a user, or all but the caller's own, and return how many have ended (S-11).
 
-        The clients of connections get the `reason`, unless the cluster is too old to carry it.
+        The clients of connections get the `reason`.
         """
         check_account_name(name)
         if name != call.caller.account:
             await self._gate.authorize(call, Action.DELETE_USER)
-        is_carried = self._gate.state_version >= versions.CLOSE_REASONS
-        reason = cut_to_bytes(reason, _REASON_BYTES_MAX) if is_carried else ""
+        reason = cut_to_bytes(reason, _REASON_BYTES_MAX)
         reply = await self._gate.execute(call, commands.EndSessions(call.caller, name, session, reason))
         assert isinstance(reply, Moved)
         return reply.count

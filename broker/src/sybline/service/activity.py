@@ -175,7 +175,7 @@ class ActivityDirectory:
         return found
 
     async def find_rates(self, call: Call, exchanges: Sequence[str]) -> dict[str, ExchangeRates]:
-        """Return the message rates of exchanges, or nothing while some members are too old to report them.
+        """Return the message rates of exchanges.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -190,7 +190,7 @@ class ActivityDirectory:
         return found
 
     async def query_values(self, keys: list[bytes], remaining_s: Callable[[], float]) -> list[list[bytes]]:
-        """Return the values that members have reported for these keys. Some are missing if members are too old."""
+        """Return the values that members have reported for these keys."""
         found: list[list[bytes]] = []
         while len(found) < len(keys):
             note = encode_query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))

@@ -87,7 +87,6 @@ _LOGGED_FIELDS: Final = (
     "to_exchange",
     "username",
     "role",
-    "size",
     "producers",
     "consumers",
     "values",

@@ -43,7 +43,7 @@ class CallMetrics(Protocol):
 class SettingSource(Enum):
     """Where the effective value of a setting comes from."""
 
-    MEMBER = "member"  # each member's own configuration, because some members predate cluster settings
+    MEMBER = "member"  # each member's own configuration, until a leader has stored its value
     LEADER = "leader"
     ADMINISTRATOR = "administrator"
 

@@ -204,10 +204,7 @@ class Credentials:
         than dropped, because their users may not log in again for months.
         """
         # The hash of an owned user is renewed by a rotation only: the verified password may be its previous one.
-        is_wanted = self._hasher.is_outdated(credential.password) and not self._machine().user_owner(
-            credential.username
-        )
-        if is_wanted:
+        if self._hasher.is_outdated(credential.password) and not self._machine().user_owner(credential.username):
             self._to_renew.setdefault(credential.username, (credential, password))
             if self._renewal is None or self._renewal.done():
                 self._renewal = asyncio.create_task(self._rehash_pending(), name="renew password hashes")

@@ -1,10 +1,10 @@
 """Declares and changes queues, for all adapters (Q-1, Q-3, Q-9).
 
-A command carries the queue's resolved options, which every release understands. Since state version 5 it also carries
-the `QueueDefinition`: the type, arguments and options as the client declared them.
+A command carries the queue's resolved options, and the `QueueDefinition`: the type, arguments and options as the client
+declared them.
 
-An unlimited `max_attempts` and a `max_attempts` of 1 can each be stored in two ways, which older members treat as a
-conflict. So an equivalent redeclaration reuses the existing queue's stored values.
+An unlimited `max_attempts` and a `max_attempts` of 1 can each be stored in two ways. An equivalent redeclaration reuses
+the existing queue's stored values.
 """
 
 from collections.abc import Awaitable, Callable, Iterator
@@ -109,15 +109,14 @@ class QueueDeclarations:
         definition = request.to_definition(self._settings.queue_defaults())
         features = derive_options_without_policy(definition).features
         check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
-        arguments.consumer_timeout_ms(request.arguments)  # It validates the argument.
         return definition
 
     def _build_declare_command(
         self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None
     ) -> DeclareQueue:
-        features = None if own.features == DEFAULT_FEATURES else own.features  # Release 0.2.0 accepts only None.
-        command = DeclareQueue(self._caller, name, key, features=features, **structs.asdict(own.config))
-        return structs.replace(command, definition=definition)
+        features = None if own.features == DEFAULT_FEATURES else own.features  # None matches any features.
+        config = structs.asdict(own.config)
+        return DeclareQueue(self._caller, name, key, features=features, definition=definition, **config)
 
     async def _redeclare(self, queue: QueueStats, key: str, request: QueueRequest) -> AnyReply:
         """Propose a redeclaration with all options, because a temporary queue may be gone when it is applied."""
@@ -204,8 +203,7 @@ class QueueDeclarations:
         Workers ask for them at each start, so that needs no permission and no log entry once a queue has them.
 
         Raises:
-            InvalidOption: `history_ms`, their value for `job_history_ms`, is out of range, or `job_limits` are
-                invalid or too new for the cluster.
+            InvalidOption: `history_ms`, their value for `job_history_ms`, is out of range, or `job_limits` are invalid.
         """
         check_queue_name(name, field="name", dead_letter=enabled)
         queue = self._find_queue(name)
@@ -238,9 +236,8 @@ class QueueDeclarations:
         # No default would replace an option of flow control, or one that the cluster does not have yet.
         named = (name for name in options.specified() if name not in FLOW_OPTIONS)
         explicit = tuple(name for name in named if BY_NAME[name].since <= self._machine().version)
-        command = structs.replace(command, explicit=explicit)
         expected = own.config.size, own.config.retry_limit, own.config.max_bytes, own.features
-        return structs.replace(command, expected=expected)
+        return structs.replace(command, explicit=explicit, expected=expected)
 
     def _build_change(self, queue: QueueStats, wanted: StoredOptions) -> ConfigureQueue:
         config, features = wanted.config, None if wanted.features == queue.declared.own.features else wanted.features

@@ -524,12 +524,6 @@ def unknown_member_error(member: int) -> CallError:
     return call_error("NOT_FOUND", text, member, reason=ChangeReason.UNKNOWN_MEMBER.name)
 
 
-def member_cannot_drain_error(member: int) -> CallError:
-    """Return the error for a drain of a member whose release does not know drain requests."""
-    text = "member {} runs a release before 0.7.0, and drains only when it stops: upgrade it, or stop it first"
-    return call_error("FAILED_PRECONDITION", text, member, reason="MEMBERS_TOO_OLD")
-
-
 def not_a_voter_error(member: int) -> CallError:
     """Return the error for a leadership transfer to a learner."""
     text = "member {} is a learner and cannot lead: promote it first"

@@ -58,22 +58,17 @@ class ExchangeRecord(NamedTuple):
         named = {ALTERNATE: self.alternate, DELAYED_KIND: self.is_delayed and AMQP_TYPES[self.kind], **self.hashed}
         return {**self.others, **{name: value for name, value in named.items() if value}}
 
-    def _encode(self, state_version: int) -> bytes:
-        """Encode the record for a command's `declaration`.
-
-        Arguments without an effect are omitted until no member runs release 0.4.0 or older.
-        """
+    def _encode(self) -> bytes:
+        """Encode the record for a command's `declaration`."""
         others = write_arguments(self.others)
         named = self._replace(others={}).amqp_arguments
         return write_declaration({"durable": self.durable is not False, **named, "arguments": others or None})
 
-    def build_declaration(
-        self, caller: Caller, name: str, state_version: int, *, auto_delete: bool, internal: bool
-    ) -> DeclareExchange:
+    def build_declaration(self, caller: Caller, name: str, *, auto_delete: bool, internal: bool) -> DeclareExchange:
         """Return the command that declares this exchange. The caller must have validated the names.
 
         If only the type and alternate exchange are set, no record is stored, so AMQP clients may redeclare the exchange
         with any flags.
         """
-        declaration = b"" if self.has_only_type_and_alternate and not auto_delete else self._encode(state_version)
+        declaration = b"" if self.has_only_type_and_alternate and not auto_delete else self._encode()
         return DeclareExchange(caller, name, self.kind, self.alternate, auto_delete, internal, declaration)

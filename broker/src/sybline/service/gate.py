@@ -64,11 +64,6 @@ class Gate:
         self._cluster_id = api_context.cluster_id
         self._has_audit_log = api_context.has_audit_log
 
-    @property
-    def state_version(self) -> int:
-        """Return the state version that this member has applied."""
-        return self._machine().version
-
     async def find_caller(self, call: Call) -> Caller:
         """Authenticate a call by its token or, over REST, by its password, and return the caller in its virtual host.
 

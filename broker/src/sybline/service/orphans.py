@@ -21,7 +21,7 @@ class ClaimedOrphan(NamedTuple):
     queue: str
     position: int
     row: Row
-    cause: str | None  # See `CAUSE_HEADER`. It is None before state version 11.
+    cause: str  # See `CAUSE_HEADER`.
 
 
 class OrphanClaims:

@@ -47,7 +47,7 @@ class PasswordAuthenticator:
 
         Raises:
             CallError: UNAUTHENTICATED for a wrong name or password, RESOURCE_EXHAUSTED from the login throttle, or
-                FAILED_PRECONDITION if some member is too old, or the implicit session was revoked too often.
+                FAILED_PRECONDITION if the implicit session was revoked too often.
         """
         credential = await self.authenticate(call, username, password)
         caller = self._machine().caller_for_password_auth(credential)

@@ -1,15 +1,13 @@
 """Sets and clears RabbitMQ-style permissions for all adapters (A-11).
 
-While some member is too old to evaluate permission regexes, they are emulated by generated roles. This module also
-removes those roles once they are replaced.
+Stored data may have roles that release 0.4.0 generated in place of permission regexes. They apply until the user's
+permissions are set again, which removes them.
 """
 
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
-
-import structlog
 
 from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, might_contain_topic_permissions
 from sybline.service.accounts import AccountOperations
@@ -27,8 +25,6 @@ from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
-
-log = structlog.get_logger(__name__)
 
 HIDDEN_TOPICS: Final = "HIDDEN_TOPIC_PERMISSIONS"  # The reason of an error.
 
@@ -56,8 +52,8 @@ class PermissionOperations:
         self._machine = api_context.machine
         self._gate = gate
         self._accounts = AccountOperations(gate)
-        # A translation takes several commands, and tools send requests concurrently. A call's deadline bounds its turn.
-        self._changing_roles = asyncio.Lock()
+        # Concurrent requests would each try to delete every role. A call's deadline bounds its turn.
+        self._deleting_roles = asyncio.Lock()
 
     async def set_permissions(
         self, call: Call, name: str, expressions: Expressions | None, *, keeps_roles: bool = False
@@ -138,7 +134,7 @@ class PermissionOperations:
         caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
         if self._machine().decide(caller, PerformAction(Action.DELETE_ROLE)) is not None:
             return
-        async with self._changing_roles:
+        async with self._deleting_roles:
             for role in list(self._machine().roles()):
                 if role.expressions and not role.users and role.name.startswith(SHARED_ROLE_PREFIX):
                     step = Call(call.context, clock, clock.monotonic_s())  # Each has its own deadline.

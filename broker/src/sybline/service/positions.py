@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from sybline import limits
-from sybline.conventions.identities import CLIENT_NAME_KEY, RESUMABLE_KEY
+from sybline.conventions.identities import RESUMABLE_KEY
 from sybline.membership.configuration import ClusterOrigin
 from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, call_error
@@ -48,7 +48,7 @@ class HistoryMarks:
     def is_inherited_offset(self, queue: QueueKey, offset: int, mark: bytes, incarnation: int = 0) -> bool:
         """Return whether the messages before an offset of a lost history are the same in this one.
 
-        A reader that lags has such an offset although its mark is from after the fork. Released readers have no mark.
+        A reader that lags has such an offset although its mark is from after the fork. A reader may send no mark.
         """
         machine = self._machine()
         fork = self._find_fork_of_mark(mark) if mark else self._find_fork_of_incarnation(incarnation)
@@ -96,14 +96,11 @@ class HistoryMarks:
             raise _history_changed("cursor", "start again without it")
 
     def encode_incarnation(self, number: int, headers: Mapping[str, str]) -> int:
-        """Return a stream's number, with a tag of this cluster for the Python readers, whose releases know no marks.
+        """Return a stream's number. After a fork it has a tag of this cluster, for readers that send no mark.
 
-        Other clients may compare it. One that looks like ours gets a tag only after a fork, so no upgrade changes it.
+        Other clients may compare it, so only one that looks like ours gets the tag.
         """
-        if not _may_be_our_client(headers):
-            return number
-        is_ours = headers.get(CLIENT_NAME_KEY) == ""  # Only our client sends an empty name.
-        return self._tag << _NUMBER_BITS | number if is_ours or self.find_forks() else number
+        return self._tag << _NUMBER_BITS | number if _may_be_our_client(headers) and self.find_forks() else number
 
     def is_foreign(self, incarnation: int, headers: Mapping[str, str]) -> bool:
         """Return whether another cluster has issued an incarnation, which may be 0."""

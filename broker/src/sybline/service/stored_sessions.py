@@ -52,11 +52,6 @@ class ExternalStoreSessions:
         # The cached sessions, each with the time at which the store confirmed it.
         self._cache: OrderedDict[bytes, tuple[StoredSession, float]] = OrderedDict()
 
-    @property
-    def is_in_use(self) -> bool:
-        """Return whether new sessions are stored in Redis. That requires all members to support it."""
-        return True
-
     async def close(self) -> None:
         """Close the connections to the store."""
         await self._store.close()

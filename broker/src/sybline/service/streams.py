@@ -116,13 +116,13 @@ class StreamOperations:
         stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
         token, offset = self._consumers.new_id(), stream.seek(options.start, self._log.now_ms())
         command = OpenReader(
-            caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, True
+            caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, is_renewed=True
         )
         if resumption is not None:
             command = self._build_reconnect_command(command, stream, resumption)
         try:
             start = await self._claim_reader_name(command, options)
-        except SyblineError, asyncio.CancelledError:
+        except SyblineError, asyncio.CancelledError:  # It may have got the name all the same.
             release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
             release_reader_name(self._multiplexer, release)
             raise

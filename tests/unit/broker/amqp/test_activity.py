@@ -152,7 +152,7 @@ async def test_exchanges_of_one_name_in_two_virtual_hosts_have_their_own_rates(a
     assert (await cluster.rates(), await cluster.rates("eu")) == ((1, 0), (0, 0.5))
 
 
-async def test_rates_are_omitted_if_the_leader_is_too_old_to_report_them(amqp: Amqp, cluster: Cluster) -> None:
+async def test_rates_are_omitted_if_the_response_to_their_query_is_empty(amqp: Amqp, cluster: Cluster) -> None:
     await publish(await amqp.channel(), "order")
     cluster.log.leaders_answer = lambda _: b""
     await cluster.report()

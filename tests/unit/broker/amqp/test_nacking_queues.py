@@ -65,13 +65,12 @@ async def test_queue_is_reported_as_rejecting_when_its_vhost_is_full(amqp: Amqp,
         assert find_queue_problems((await call(client, "", "GetQueue", name="q")).queue) == []
 
 
-@pytest.mark.parametrize(("version", "counted"), [(5, 0), (6, 1)])
-async def test_vhost_quota_rejections_are_counted_from_state_version_6(version: int, counted: int) -> None:
-    async with serving_api(version=version) as api, api.client() as client:
+async def test_vhost_quota_rejections_are_counted() -> None:
+    async with serving_api() as api, api.client() as client:
         add_vhost(api, "", max_bytes=10)
         await client.create_queue("q")
         with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
             await client.publish("q", b"x" * 11)
         machine = api.log.machine
         text = QueueMetrics().render(list(machine.queue_stats()), now_ms=0, deleted={}, vhosts=machine.vhost_names())
-    assert f'sybline_publish_refused_total{{queue="q",reason="vhost_full"}} {counted}\n' in text
+    assert 'sybline_publish_refused_total{queue="q",reason="vhost_full"} 1\n' in text

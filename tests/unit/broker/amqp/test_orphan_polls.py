@@ -1,7 +1,5 @@
 """What a member responds to a worker that asks for orphans (N-13)."""
 
-import pytest
-
 from sybline.state_machine import commands as c
 from tests.support.amqp import serving_amqp
 from tests.support.refusals import refused
@@ -35,9 +33,8 @@ async def test_orphan_of_a_virtual_host_reaches_only_a_consumer_of_its_queue(amq
     assert (orphan.name, orphan["routing_key"], orphan.body) == ("basic.return", "q", b"poison")
 
 
-@pytest.mark.parametrize("version", [9, 10])
-async def test_poll_without_an_orphan_costs_no_commit(version: int) -> None:
-    async with serving_amqp(version=version) as amqp, amqp.api.client() as client:
+async def test_poll_without_an_orphan_costs_no_commit() -> None:
+    async with serving_amqp() as amqp, amqp.api.client() as client:
         channel, log = await confirming(amqp, "q"), amqp.api.log
         await channel.call("basic.consume", queue="q")
         before = log.machine.applied_index

@@ -5,10 +5,11 @@ import pytest
 from sybline import limits
 from sybline.amqp import connection
 from sybline.amqp.context import Client
+from sybline.amqp_codec.frames import PROTOCOL_HEADER
+from sybline.state_machine import versions
 from sybline.state_machine.commands import DeclareQueue, DeleteQueue
-from sybline.state_machine.versions import required_state_version
 from tests.interop.amqp_suites.differential import frames
-from tests.support.amqp import CLOSE_FIELDS, END, Amqp, method_frame
+from tests.support.amqp import CLOSE_FIELDS, END, Amqp, method_frame, serving_amqp
 from tests.support.python_client import connect
 from tests.unit.broker.amqp.steps import counts, ending, fill, pass_time, proposed, settle, take, until, with_queue
 
@@ -205,7 +206,6 @@ async def test_empty_dead_letter_routing_key_replaces_the_original_routing_key(m
     )
     letter = await channel.call("basic.get", queue="dead")
     assert (letter.name, letter["exchange"], letter["routing_key"]) == ("basic.getok", "amq.direct", "")
-    assert required_state_version(proposed(member, DeclareQueue)[0].features) == 4
 
 
 async def test_per_consumer_prefetch_clears_the_channel_prefetch(member: Amqp) -> None:
@@ -214,3 +214,12 @@ async def test_per_consumer_prefetch_clears_the_channel_prefetch(member: Amqp) -
     await channel.call("basic.consume", queue="q")
     await channel.call("basic.qos", prefetch_count=1)
     assert [each.body for each in await take(channel, 2)] == [b"1", b"2"]
+
+
+async def test_greeting_lists_all_capabilities_while_the_state_is_still_replaying() -> None:
+    async with serving_amqp(version=versions.DELIVERY_FEATURES) as amqp:
+        client = await amqp.dial()
+        client.write(PROTOCOL_HEADER)
+        capabilities = (await client.control.receive())["server_properties"]["capabilities"]
+    assert all(capabilities.values())
+    assert capabilities.keys() >= {"sybline.jobs", "sybline.job-history", "sybline.key-expiry", "x-sybline-sequence"}

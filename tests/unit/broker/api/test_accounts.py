@@ -9,7 +9,6 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline import limits
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AssignRole,
     Caller,
@@ -17,7 +16,6 @@ from sybline.state_machine.commands import (
     CreateUser,
     DeleteUser,
 )
-from sybline.state_machine.versions import required_state_version
 from sybline.v1 import admin_pb2, admin_pb2_grpc
 from sybline.v1 import mq_pb2 as mq
 from tests.support.api_server import Api
@@ -331,12 +329,11 @@ async def test_role_document_allows_and_denies_actions(api: Api, client: Client)
             await ann.fetch("q2")
 
 
-async def test_role_wildcards_require_a_newer_state_version_and_are_enforced(api: Api, client: Client) -> None:
+async def test_role_wildcards_are_enforced(api: Api, client: Client) -> None:
     for name in ("secret.plans", "news"):
         await client.create_queue(name)
     document = '{"role": "press", "actions": {"SubmitMessage": "allow:*,deny:secret.*"}}'
     await client.call("CreateRole", mq.CreateRoleRequest(role=document))
-    assert required_state_version(api.log.proposed[-1]) == versions.ROLE_PATTERNS
     await api.add_user("ann", "press")
     async with api.client("ann") as ann:
         await ann.publish("news", b"a")

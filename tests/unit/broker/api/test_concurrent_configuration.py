@@ -6,7 +6,6 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
-from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, ConfigureQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply
@@ -54,13 +53,3 @@ async def test_configure_queue_is_aborted_if_concurrent_calls_keep_changing_the_
     overtake(api, monkeypatch, (ConfigureQueue(api.admin, "q", size, -1, 0) for size in count(1)))
     with refused("ABORTED", "other calls keep changing the options of queue 'q'; try again"):
         await call_as(client, "ConfigureQueue", name="q", options={"max_bytes": 900})
-
-
-async def test_max_messages_change_needs_only_state_version_2(
-    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(type(api.log.machine), "version", 2)
-    await call_as(client, "ConfigureQueue", name="q", options={"max_messages": 7})
-    command = api.log.proposed[-1]
-    assert isinstance(command, ConfigureQueue)
-    assert versions.required_state_version(command) == 2

@@ -6,9 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
-from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.versions import required_state_version
-from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, queues_pb2
 from sybline.v1 import exchanges_pb2 as pb
 from sybline.v1.accounts_pb2_grpc import AccountsStub
 from sybline.v1.exchanges_pb2_grpc import ExchangesStub
@@ -137,16 +135,6 @@ async def test_every_exchange_or_binding_change_needs_its_permission(api: Api) -
         assert len(api.log.proposed) == proposed
 
 
-@pytest.mark.parametrize(("entity", "versions"), [("*", [1, 2]), ("shop", [3, 3])])
-async def test_role_needs_state_version_3_only_if_it_limits_an_admin_action_to_specific_names(
-    api: Api, client: Client, entity: str, versions: list[int]
-) -> None:
-    document = f'{{"role": "first", "actions": {{"DeleteQueue": "allow:{entity}"}}}}'
-    await client.call("CreateRole", mq_pb2.CreateRoleRequest(role=document))
-    await call(client, "PutRole", name="second", rights=[{"action": "DeleteQueue", "allow": [entity]}])
-    assert [required_state_version(command) for command in api.log.proposed[-2:]] == versions
-
-
 @pytest.mark.usefixtures("topology")
 async def test_check_access_on_an_exchange_applies_the_access_lists_of_bound_queues(api: Api, client: Client) -> None:
     await api.add_user("ann", "PRODUCER")
@@ -168,12 +156,3 @@ async def test_names_with_commas_asterisks_or_spaces_work_in_bindings_and_pagina
     first = await call(client, "ListBindings", exchange=name, page_size=1)
     second = await call(client, "ListBindings", exchange=name, page_size=1, page_token=first.next_page_token)
     assert rows(first) + rows(second) == [f"{name} {name} {name}>", f"{name} z {name}>"]
-
-
-@pytest.mark.parametrize(("name", "version"), [("a.b", 3), ("a,b", 4), ("*", 4), ("a ", 4)])
-def test_name_with_a_comma_asterisk_or_trailing_space_needs_state_version_4(api: Api, name: str, version: int) -> None:
-    assert required_state_version(DeclareExchange(api.admin, name, "topic")) == version
-    for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
-        features = QueueFeatures(dead_letter_routing_key=names[2])
-        assert required_state_version(DeclareQueue(api.admin, *names[:2], 10, -1, False, features=features)) == version
-    assert required_state_version(AddBinding(api.admin, "x", name, "q")) == (3 if name == "*" else version)

@@ -9,7 +9,6 @@ from sybline.api import fetching
 from sybline.api.convert import MessageIds
 from sybline.delivery.polls import encode_poll_note, encode_poll_query_note, has_other_poller
 from sybline.errors import NoLeader
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
     AssignRole,
@@ -72,16 +71,6 @@ async def test_fetch_retry_header_rejects_values_other_than_true(client: Client,
     request = mq_pb2.RequestMessageData(queueName=queue, amount=1)
     with refused("INVALID_ARGUMENT", "syb-repeated must be true, or left out"):
         await client.call("GetMessages", request, more=(("syb-repeated", "yes"),))
-
-
-async def test_at_state_version_1_every_fetch_returns_the_sessions_unacked_messages_again(
-    client: Client, api: Api, queue: str
-) -> None:
-    api.log.machine._state.version = versions.FIRST
-    await client.publish(queue, b"a")
-    first = await client.fetch(queue)
-    assert await client.fetch(queue) == first
-    assert await client.fetch(queue, repeated=True) == first
 
 
 async def test_messages_are_requeued_if_the_fetch_is_cancelled_before_its_response(

@@ -14,7 +14,6 @@ from sybline.auth import passwords
 from sybline.auth.password_hash_text import read_password_hash, write_password_hash
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.rabbitmq_hashes import read_exported_hash
-from sybline.state_machine import versions
 from sybline.state_machine.commands import CreateUser, PasswordHash
 from sybline.util.turn_budget import UNDER_WAY
 from tests.support.api_server import Api
@@ -88,11 +87,6 @@ async def test_wrong_password_for_an_imported_hash_takes_as_much_scrypt_work_as_
     for each in (None, GUEST):
         assert not await api.hasher.verify("wrong", each, deadline_s=HANG_S)
     assert costs == [CHEAP_COST_N * passwords.COST_P] * 2
-
-
-async def test_imported_hashes_need_state_version_4(api: Api) -> None:
-    assert versions.required_state_version(CreateUser(api.admin, "ann", GUEST)) == 4
-    assert versions.required_state_version(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1
 
 
 @pytest.fixture

@@ -11,7 +11,6 @@ from sybline.api.messaging.publish_frame import RejectedMessages
 from sybline.api.messaging.publish_outcome import find_rejected_and_skipped
 from sybline.delivery.scheduler import ready_counts_by_destination
 from sybline.service.validation import invalid
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     Caller,
@@ -60,28 +59,9 @@ async def test_consecutive_messages_with_equal_options_are_encoded_together_but_
     assert tuple(body for _, body in await client.fetch("q")) == bodies
 
 
-async def test_publish_frame_needs_state_version_3_only_for_options_exchanges_or_empty_bodies(
-    api: Api, client: Client
-) -> None:
-    for request, version in (
-        (frame(1, b"x"), 2),
-        (routed_frame(2, b"x", delays_ms=[0], groups=[""]), 2),
-        (routed_frame(3, b"x", priorities=[256]), 2),  # Its only message is rejected.
-        (routed_frame(4, b"x", priorities=[1]), 3),
-        (routed_frame(5, b"x", to=[("events", "")]), 3),
-        (routed_frame(6, b""), 3),
-    ):
-        await publish_frame(client, request)
-        assert versions.required_state_version(last_frame(api)) == version, request
-
-
-async def test_message_rejected_for_an_empty_body_is_rejected_again_when_resent_after_an_upgrade(
-    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_message_rejected_for_an_empty_body_is_rejected_again_when_resent(client: Client) -> None:
     request = frame(1, b"", b"stored")
-    with monkeypatch.context() as before_upgrade:
-        before_upgrade.setattr(type(api.log.machine), "version", 2)
-        first = await publish_frame(client, request)
+    first = await publish_frame(client, request)
     assert [each.sequence for each in first.refusals] == [1]
     assert await publish_frame(client, request) == first
     assert [body for _, body in await client.fetch("q")] == [b"stored"]

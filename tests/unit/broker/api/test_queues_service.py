@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from sybline.state_machine.commands import ChooseSettings
 from sybline.v1 import mq_pb2
@@ -254,3 +255,11 @@ async def test_freeing_the_key_of_an_unacked_job_needs_the_permission_to_ack(api
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED", "BatchAck"):
             await call_as(ann, "FreeKey", name="q", unique_key="k", unacked_only=True)
+
+
+async def test_audit_log_names_the_length_limit_only_max_messages(client: Client, call: Call) -> None:
+    with capture_logs() as lines:
+        await client.create_queue("q", size=7)
+        await call("ConfigureQueue", name="q", options={"max_messages": 8})
+    audited = [(each["max_messages"], "size" in each) for each in lines if each["event"] == "administered"]
+    assert audited == [(7, False), (8, False)]

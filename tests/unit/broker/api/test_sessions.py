@@ -18,7 +18,6 @@ from sybline.auth import passwords
 from sybline.auth.passwords import PasswordHasher
 from sybline.errors import DeadlinePassed, NoLeader
 from sybline.service.credentials import Credentials
-from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     Caller,
     ChangePassword,
@@ -26,7 +25,6 @@ from sybline.state_machine.commands import (
     CreateUser,
     OpenSession,
     PasswordHash,
-    RaiseVersion,
     RenewPasswordHash,
 )
 from sybline.state_machine.machine import StateMachine
@@ -206,22 +204,16 @@ def _admin(api: Api) -> Credential:
     return found
 
 
-async def test_login_rehashes_an_outdated_hash_once_all_members_are_upgraded(
+async def test_login_rehashes_an_outdated_hash_once_in_the_background(
     api: Api, client: Client, old_hash: PasswordHash, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    may_hash, make_hash, renewals = asyncio.Event(), api.hasher.hash, 0
+    may_hash, make_hash = asyncio.Event(), api.hasher.hash
 
     async def hash_later(*arguments: Any, **named: Any) -> PasswordHash:
-        nonlocal renewals
-        renewals += 1
         await may_hash.wait()
         return await make_hash(*arguments, **named)
 
     monkeypatch.setattr(api.hasher, "hash", hash_later)
-    api.log.machine._state.version = versions.FIRST
-    await client.login()
-    assert renewals == 0
-    api.log.apply(RaiseVersion(RenewPasswordHash.since))
     epoch = _admin(api).epoch
     for _ in range(2):
         await client.login()  # does not wait for the hash

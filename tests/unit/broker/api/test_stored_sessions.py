@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.auth.session_store import StoreOptions
 from sybline.client.connections.access import Access
 from sybline.client.connections.connection import Connection
-from sybline.client.errors import Unavailable
+from sybline.client.errors import UnavailableError
 from sybline.service.stored_sessions import REVALIDATE_S
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
@@ -229,7 +229,7 @@ async def test_admin_connection_works_while_redis_is_unreachable(tmp_path: Path)
     async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api:
         access = Access((api.address,), ADMIN, ADMIN_PASSWORD)
         program, operator = (Connection(each, timeout_s=0, call_s=60) for each in (access, access.for_administration()))
-        with pytest.raises(Unavailable, match=AWAY):
+        with pytest.raises(UnavailableError, match=AWAY):
             await program.session()
         assert await operator.call("ListMembers", admin_pb2.ListMembersRequest())
         for each in (program, operator):

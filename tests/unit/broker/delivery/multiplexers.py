@@ -29,11 +29,11 @@ class RecordingLog(MemoryLog):
 class Scene:
     """A cluster with the queues "q" and "r", and a user who is logged in."""
 
-    def __init__(self, version: int = versions.KNOWN, members: int = 1) -> None:
+    def __init__(self, members: int = 1) -> None:
         self.clock = ManualClock()
         self.log = log = RecordingLog(self.clock)
         self.root = Caller("root", consumer_named("root"))
-        log.apply(RaiseVersion(version))
+        log.apply(RaiseVersion(versions.KNOWN))
         log.apply(BootstrapAdmin("root", PASSWORD))
         epoch = log.machine.credential("root").epoch
         log.apply(OpenSession("root", epoch, token_named("root"), self.root.consumer, FOR_EVER_MS))

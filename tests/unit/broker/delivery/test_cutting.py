@@ -78,14 +78,6 @@ async def test_scattered_backlog_is_leased_in_slices(monkeypatch: pytest.MonkeyP
     assert (sum(calls.values()), max(calls.values())) == (95, MOST)
 
 
-async def test_lease_renewal_is_not_split_into_several_commands_at_state_version_3() -> None:
-    scene = Scene(version=3)
-    await holding(scene, 25)
-    scene.kinds()
-    scene.consumers[0]._renew_leases()
-    assert [each.end_key for each in scene.log.entries] == [0]
-
-
 @pytest.mark.parametrize("kind", [None, Nack, Reject])
 async def test_mass_ack_or_nack_is_split_over_several_log_entries(kind, monkeypatch: pytest.MonkeyPatch) -> None:
     scene = Scene()

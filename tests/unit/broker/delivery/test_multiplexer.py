@@ -25,7 +25,6 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     EnqueueRun,
     LeaseMessages,
-    RaiseVersion,
 )
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.metadata.headers import shared_headers
@@ -79,7 +78,7 @@ async def test_batch_groups_publishes_by_destination_and_preserves_per_caller_or
     for name in (b"1q", b"2r", b"3q", b"2q", b"4r", b"5q"):  # The caller and the routing key.
         command = batch(Caller("root", name[:1]), (name[1:].decode(), name))
         publishes.add(command, lambda outcome, name=name: outcomes.append((name, outcome)), 30.0, 1)
-    publishes.flush(add, EnqueueBatch.since)
+    publishes.flush(add)
     await asyncio.sleep(0)
     assert outcomes == [(name, name) for name in (b"1q", b"3q", b"5q", b"2r", b"2q", b"4r")]
 
@@ -198,7 +197,7 @@ async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_mem
 
     commands, outcome = batcher.Batcher(ConsumerBatch), asyncio.get_running_loop().create_future()
     commands.add(LeaseMessages(Caller("root", b"c"), "q", 1 << 64, 1, 1), outcome.set_result, 30.0, 1)
-    commands.flush(add, ConsumerBatch.since)
+    commands.flush(add)
     assert (await outcome).reason is Reason.INTERNAL
 
 
@@ -274,21 +273,6 @@ async def test_the_acks_of_several_requests_become_one_command_even_if_they_over
     await until(lambda: worker.consumer.is_settled, "the acks are committed")
     assert (scene.kinds(), worker.consumer.settled_tag, worker.consumer.too_late) == (["Ack"], 3, 0)
     assert scene.log.machine.queue("q").counters.settled == 3
-
-
-@pytest.mark.usefixtures("quick_timers")
-async def test_command_batching_starts_at_state_version_3_and_consumers_survive_the_upgrade() -> None:
-    scene = Scene(version=2)
-    workers = [await scene.consume(2), await scene.consume(2)]
-    assert scene.log.machine.session_count() == 3
-    await asyncio.gather(scene.publish(), scene.publish())
-    await renewals()
-    assert set(scene.kinds()) == {"Enqueue", "LeaseMessages", "Renew"}
-    scene.log.apply(RaiseVersion(3))
-    await asyncio.gather(scene.publish(), scene.publish())
-    await renewals()
-    assert {"EnqueueBatch", "ConsumerBatch", "RenewAll"} <= set(scene.kinds())
-    assert [len(each.received) for each in workers] == [2, 2]
 
 
 # --- leases ---

@@ -15,7 +15,7 @@ from sybline.tls.files import TlsFiles
 from tests.support.certificates import IDENTITY, Authority, Pair, client_context, write_material
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
-from tests.support.engines import DIRECT, engine_settings
+from tests.support.engines import engine_settings
 
 pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
@@ -27,7 +27,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.integration]
         ("nghttp2", "optional", "common_name"),
         ("grpcio", "optional", "common_name"),
         ("grpcio", "required", "common_name"),
-        (DIRECT, "required", "common_name"),
     ],
 )
 async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
@@ -89,7 +88,7 @@ async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
         )
         names = ["--certificate-name", "The shop", "--certificate-name", "member"]
         commands = (
-            ["add", "shop", "--without-password"],
+            ["create", "shop", "--without-password"],
             *(["set-identities", each, *names] for each in (ADMIN, "shop")),
         )
         assert [await asyncio.to_thread(main, ["users", *each, *connection.split()]) for each in commands] == [0, 1, 0]
@@ -123,7 +122,7 @@ async def test_certificate_session_is_capped_at_the_certificate_expiry_and_ends_
     trust = Trust(authority.pem, admin.certificate, admin.key)
     with Cluster(tmp_path / "cluster", members=1, settings=settings, trust=trust, amqp=True) as cluster:
         await cluster.start_and_wait()
-        assert await run(admin, "users add shop --without-password --role CONSUMER") == 0
+        assert await run(admin, "users create shop --without-password --role CONSUMER") == 0
         assert await run(shop, "whoami --output json") == 0
         assert 0 < int(json.loads(capsys.readouterr().out)["token_ends_in_ms"]) <= life_s * 1000
         options = pika.SSLOptions(client_context(tmp_path, authority, pair=shop), "127.0.0.1")

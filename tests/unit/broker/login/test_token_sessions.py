@@ -5,13 +5,13 @@ import traceback
 from pathlib import Path
 
 import grpc
-import kombu
 import pytest
 
 import sybline
 from sybline.cli.main import main
 from sybline.client.connections import login
 from sybline.client.connections.access import read_token_file
+from sybline.client.errors import TokenExpiredError
 from sybline.state_machine.commands import AssignRole, SetClock
 from tests.support.amqp import Channel
 from tests.support.client import Client
@@ -158,7 +158,7 @@ async def test_consumer_waits_for_a_token_refresh_and_fails_on_a_token_without_p
         await (await receive(consumer)).ack()
         site.api.log.advance(3)
         await wait_for(lambda: site.api.metrics.failed_logins > 1, what="the consumer retries")
-        with pytest.raises(kombu.Connection("sybline://localhost").recoverable_connection_errors, match="has expired"):
+        with pytest.raises(TokenExpiredError, match="has expired"):
             await broker.queue_info("q")
         path.write_text(site.provider.token())
         await broker.publish("q", b"y")
@@ -167,19 +167,6 @@ async def test_consumer_waits_for_a_token_refresh_and_fails_on_a_token_without_p
         with pytest.raises(sybline.AuthenticationError):
             await receive(consumer)
         assert site.counts()[1] == 0
-
-
-async def test_celery_reloads_a_rotated_token_file(site: Site, tmp_path: Path) -> None:
-    (path := tmp_path / "token").write_text(site.provider.token(2))
-    connection = kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)})
-    try:
-        queue = await asyncio.to_thread(connection.SimpleQueue, "tasks")
-        await rotate(site, path, 60)
-        site.api.log.advance(3)
-        await asyncio.to_thread(queue.put, "x")
-        assert await asyncio.to_thread(queue.qsize) == 1
-    finally:
-        await asyncio.to_thread(connection.release)
 
 
 async def test_cli_supports_token_login_and_explain_token(
@@ -195,11 +182,11 @@ async def test_cli_supports_token_login_and_explain_token(
 
     (path := tmp_path / "token").write_text(site.kubernetes.token(sub=WORKER))
     assert "rejected: it is bound to no user" in await run(f"users explain-token {path}", 1)
-    await run("users add worker --without-password --role PRODUCER")
+    await run("users create worker --without-password --role PRODUCER")
     await run("users set-identities worker --service-account shop/worker")
     assert "is bound to user 'worker'" in await run(f"users set-identities {ADMIN} --service-account shop/worker", 1)
     (exported := tmp_path / "definitions.yaml").write_text(await run("definitions export"))
-    await run("users remove worker --yes")
+    await run("users delete worker --yes")
     assert "without a password" in await run(f"definitions apply {exported}")
     assert "identities" not in await run(f"definitions apply {exported}")
     assert WORKER in await run("users list")
@@ -234,11 +221,9 @@ async def test_token_passed_as_a_path_is_not_echoed_in_the_error(
     for command in ("whoami", "login"):
         assert await asyncio.to_thread(main, [command, "--server", address, "--token-file", token]) == 2
     shown = "".join(capsys.readouterr())
-    celery = kombu.Connection(f"sybline://{address}", transport_options={"token_file": token})
-    for connect in (lambda: sybline.connect(address, token_file=token), celery.connect):
-        with pytest.raises(ValueError, match="not the token itself") as raised:
-            await asyncio.to_thread(connect)
-        shown += "".join(traceback.format_exception(raised.value))
+    with pytest.raises(ValueError, match="not the token itself") as raised:
+        sybline.connect(address, token_file=token)
+    shown += "".join(traceback.format_exception(raised.value))
     assert token.split(".")[1] not in shown
 
 
@@ -303,23 +288,6 @@ async def test_consumer_waits_for_a_token_refresh_unless_it_never_logged_in(
         await new.close()
         path.write_text(site.provider.token())
         assert (await anext(consumer)).failures == 0
-
-
-async def test_celery_gets_unavailable_error_for_an_expired_token_only_after_an_earlier_successful_login(
-    site: Site, tmp_path: Path
-) -> None:
-    def connect() -> None:
-        with kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)}) as each:
-            each.transport.close_connection(each.transport.establish_connection())
-
-    (path := tmp_path / "token").write_text(site.provider.token(-100))
-    with pytest.raises(sybline.AuthenticationError):
-        await asyncio.to_thread(connect)
-    path.write_text(site.provider.token(2))
-    await asyncio.to_thread(connect)
-    site.api.log.advance(3)
-    with pytest.raises(sybline.UnavailableError, match="waiting for a renewal"):
-        await asyncio.to_thread(connect)
 
 
 def test_token_file_without_a_jwt_is_rejected_by_the_client(tmp_path: Path) -> None:

@@ -31,18 +31,17 @@ async def test_channels_are_visible_to_users_who_can_see_their_connection() -> N
 
 
 @pytest.mark.parametrize(
-    ("version", "reason", "text"),
+    ("reason", "text"),
     [
-        (11, "moving to the new database", "moving to the new database"),
-        (11, "x" * 1_000, "x" * 235),
-        (11, "", "the session was ended by an administrator"),
-        (10, "not carried yet", "the session was ended by an administrator"),
+        ("moving to the new database", "moving to the new database"),
+        ("x" * 1_000, "x" * 235),
+        ("", "the session was ended by an administrator"),
     ],
-    ids=["given", "long", "empty", "version 10"],
+    ids=["given", "long", "empty"],
 )
 @pytest.mark.parametrize("by_user", [False, True])
-async def test_closed_connection_gets_the_reason(version: int, reason: str, text: str, by_user: bool) -> None:
-    async with serving_amqp(version=version) as amqp, serving_management(amqp.api) as site:
+async def test_closed_connection_gets_the_reason(reason: str, text: str, by_user: bool) -> None:
+    async with serving_amqp() as amqp, serving_management(amqp.api) as site:
         await amqp.api.add_user("ann", "CONSUMER")
         channel = await amqp.channel("ann")
         (name,) = await site.names("/connections")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from sybline.management.bodies import BODY_BYTES_MAX
+from sybline.state_machine.commands import DeclareQueue, PutPolicy
 from tests.support.cluster import ADMIN
 from tests.unit.broker.management.management_site import Site
 
@@ -196,3 +197,21 @@ async def test_invalid_input_is_explained_and_changes_nothing(
     response = await site.ask(path, method=method, body=body)
     assert (response.status, cause in response.data["reason"]) == (400, True), response.text
     assert site.api.log.machine.applied_index == index
+
+
+async def test_import_changes_policies_and_bindings_of_existing_queues(site: Site) -> None:
+    policies = [{"name": name, "pattern": name, "definition": {"max-length": 5}} for name in "ab"]
+    binding = {"source": "amq.direct", "destination": "a", "destination_type": "queue", "routing_key": "key"}
+    for name in "ab":
+        await site.change("PUT", f"/queues/%2F/{name}", {"durable": True})
+    await site.change("POST", "/definitions/%2F", {"policies": policies, "bindings": [binding]})
+    assert [each["policy"] for each in await site.get("/queues")] == ["a", "b"]
+    assert [each["routing_key"] for each in await site.get("/bindings/%2F/e/amq.direct/q/a")] == ["key"]
+
+
+async def test_import_changes_the_policies_after_it_has_created_the_queues(site: Site) -> None:
+    policy, order = {"name": "p", "pattern": ".", "definition": {"max-length": 5}}, [DeclareQueue, PutPolicy]
+    site.declare("old")
+    await site.change("POST", "/definitions/%2F", {"policies": [policy], "queues": [{"name": "new"}]})
+    commands = [part for each in site.api.log.proposed for part in getattr(each, "commands", [each])]
+    assert [type(each) for each in commands if type(each) in order] == order

@@ -1,18 +1,18 @@
-"""Users that RabbitMQ's tools provision: repeated requests, and those of a cluster that was at state version 4."""
+"""Users that RabbitMQ's tools provision: repeated requests, and the users that release 0.4.0 has stored."""
 
 import base64
 import hashlib
 from collections.abc import AsyncIterator
-from dataclasses import replace
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 
+from sybline.auth.role_documents import write_role_document
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.replies import Done
 from tests.support.api_server import serving_api
-from tests.support.rabbitmq_exports import EMPTY, imported
 from tests.support.refusals import refused
 from tests.support.tenants import call
 from tests.unit.broker.management.management_site import Site, serving_management
@@ -20,18 +20,28 @@ from tests.unit.broker.management.management_site import Site, serving_managemen
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 TOPIC = {"exchange": "events", "write": r"^shop\.", "read": r"^shop\."}
 POLICY = {"pattern": "q", "definition": {"max-length": 5}}
-VERSION_4 = replace(EMPTY, state_version=4)
 ANN = {"user": "ann", "vhost": "/"}
+type Rights = dict[str, tuple[str, ...]]  # The allow list of each action.
+# Release 0.4.0 translated NO_WRITE to this role, which may create no queue.
+NO_WRITE, SHARED_ROLE = ALL | {"write": "^$"}, "rabbitmq-9b3382faa8ff2a9b19b2fb49350cb764"
+NO_WRITE_RIGHTS: Rights = dict.fromkeys(("GetMessages", "Ack", "BatchAck", "PurgeQueue", "DeleteQueue"), ("*",))
 
 
-@pytest.fixture
-async def old_site() -> AsyncIterator[Site]:
-    async with serving_api(version=4) as api, serving_management(api) as made:
-        yield made
-
-
-def upgrade(site: Site) -> None:
-    assert site.api.log.apply(c.RaiseVersion(versions.KNOWN)) == Done()
+@asynccontextmanager
+async def replaying(role: str, rights: Rights, expressions: dict[str, str], tag: str) -> AsyncIterator[Site]:
+    """Serve after the entries with which release 0.4.0 gave `ann` and `bob` a tag, and a role for their permissions."""
+    permissions = tuple(c.Permission(action, allowed, ()) for action, allowed in rights.items())
+    raw = write_role_document(role, permissions)
+    async with serving_api(version=4) as api, serving_management(api) as site:
+        assert (
+            api.log.apply(c.ReplaceRole(api.admin, role, raw, permissions, expressions=(*expressions.values(),)))
+            == Done()
+        )
+        for user in ("ann", "bob"):
+            await api.add_user(user, role)
+            assert api.log.apply(c.SetUserTags(api.admin, user, (tag,))) == Done()
+        api.raise_version(versions.KNOWN)
+        yield site
 
 
 def salted(salt: bytes, password: bytes) -> dict[str, str]:
@@ -87,66 +97,63 @@ async def test_an_administrator_has_permissions_only_in_the_virtual_hosts_that_i
     assert [(await site.ask(f"/queues/{each}/q", "ann", "PUT")).status for each in ("own", "%2F")] == [201, 401]
 
 
-async def test_permissions_and_tags_from_before_an_upgrade_keep_their_effect_until_set_again(old_site: Site) -> None:
-    async def provision() -> None:
-        await old_site.change("PUT", "/users/ann", {"password": "ann", "tags": "policymaker"})
-        await old_site.change("PUT", "/permissions/%2F/ann", ALL | {"write": "^$"})
+async def test_administrator_keeps_its_privileges_with_a_new_hash(site: Site) -> None:
+    for login in ({"password": "first"}, salted(b"salt", b"ann")):
+        await site.change("PUT", "/users/ann", login | {"tags": "administrator"})
+    assert "ann" in await site.names("/users", "ann")
 
+
+async def test_stored_permissions_and_tags_keep_their_effect_until_set_again() -> None:
     async def attempt() -> list[int]:
-        assert await old_site.get("/permissions") == [ANN | ALL | {"write": "^$"}]
+        assert ANN | NO_WRITE in await site.get("/permissions")
         requests = (("/queues/%2F/q", {}), ("/policies/%2F/p", POLICY))
-        return [(await old_site.ask(path, "ann", "PUT", body)).status for path, body in requests]
+        return [(await site.ask(path, "ann", "PUT", body)).status for path, body in requests]
 
-    await provision()
-    upgrade(old_site)
-    assert await attempt() == [401, 401]
-    await provision()
-    assert await attempt() == [201, 201]
-    assert not [each for each in old_site.api.log.machine.roles() if each.expressions]
+    async with replaying(SHARED_ROLE, NO_WRITE_RIGHTS, NO_WRITE, "policymaker") as site:
+        assert await attempt() == [401, 401]
+        await site.change("PUT", "/users/ann", {"password": "ann", "tags": "policymaker"})
+        await site.change("PUT", "/permissions/%2F/ann", NO_WRITE)
+        assert await attempt() == [201, 201]
 
 
-async def test_state_version_4_shares_one_role_per_permission_set_and_deletes_it_when_unused(old_site: Site) -> None:
-    for user in ("ann", "bob"):
-        await old_site.change("PUT", f"/users/{user}", {"password": user, "tags": ""})
-        await old_site.change("PUT", f"/permissions/%2F/{user}", ALL)
-    assert [each.users for each in old_site.api.log.machine.roles() if each.expressions] == [2]
-    await old_site.change("PUT", "/queues/%2F/q", user="ann")
-    assert (await old_site.ask("/permissions/%2F/ann", method="PUT", body=ALL | {"read": "log.*"})).status == 400
-    await old_site.change("DELETE", "/permissions/%2F/ann")
-    await old_site.change("DELETE", "/users/bob")
-    assert not [each for each in old_site.api.log.machine.roles() if each.expressions]
+async def test_export_omits_a_stored_tag_that_only_its_import_would_enforce() -> None:
+    async with replaying(SHARED_ROLE, NO_WRITE_RIGHTS, NO_WRITE, "policymaker") as site:
+        users = (await site.get("/definitions"))["users"]
+    assert [each["tags"] for each in users if each["name"] == "ann"] == [[]]
+
+
+async def test_stored_shared_role_is_deleted_once_it_is_unused() -> None:
+    async with replaying(SHARED_ROLE, NO_WRITE_RIGHTS, NO_WRITE, "management") as site:
+        await site.change("DELETE", "/permissions/%2F/ann")
+        assert [each.users for each in site.api.log.machine.roles() if each.expressions] == [1]
+        await site.change("DELETE", "/users/bob")
+        assert not [each for each in site.api.log.machine.roles() if each.expressions]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", [r"^shop\.", "^{username}"])
-async def test_topic_permissions_from_before_an_upgrade_apply_until_the_next_import(old_site: Site, keys: str) -> None:
+@pytest.mark.parametrize(("keys", "granted"), [(r"^shop\.", ("events/shop.*",)), ("^{username}", ())])
+async def test_topic_permissions_in_a_stored_role_apply_until_the_next_import(
+    keys: str, granted: tuple[str, ...]
+) -> None:
     topic = ANN | TOPIC | {"write": keys, "read": keys}
     export: dict[str, Any] = {
         "users": [{"name": "ann", "password": "ann", "tags": ["management"]}],
-        "exchanges": [{"name": "events", "vhost": "/", "type": "topic"}],
         "permissions": [ANN | ALL],
         "topic_permissions": [topic],
     }
-    await old_site.change("POST", "/definitions", export | {"permissions": [], "topic_permissions": []})
-    rights = [
-        {"action": action, **each} for action, each in imported(export, VERSION_4)[0].roles["rabbitmq.ann"].items()
-    ]
-    async with old_site.api.client() as admin:
-        await call(admin, "", "PutRole", name="rabbitmq.ann", rights=rights, expressions=ALL.values())
-        await call(admin, "", "AssignRole", username="ann", role="rabbitmq.ann")
-    await old_site.change("PUT", "/permissions/%2F/ann", ALL)
-    upgrade(old_site)
-    await old_site.change("PUT", "/permissions/%2F/ann", ALL)
-    await old_site.change("POST", "/definitions", await old_site.get("/definitions"))
-    changed = await old_site.ask("/permissions/%2F/ann", method="PUT", body=ALL | {"configure": ""})
-    assert (changed.status, "may include topic permissions" in changed.text) == (400, True)
-    assert not await may_publish(old_site, "pay.1")
-    await old_site.change("POST", "/definitions", export)
-    assert (await old_site.get("/topic-permissions"), old_site.api.log.machine.vhost(0).user("ann").roles) == (
-        [topic],
-        (),
-    )
-    assert not await may_publish(old_site, "pay.1")
+    destinations = (*(f"amq.{each}/*" for each in ("direct", "fanout", "headers", "match", "topic")), *granted)
+    rights = NO_WRITE_RIGHTS | dict.fromkeys(("SubmitMessage", "SubmitBatchedMessages"), destinations)
+    async with replaying("rabbitmq.ann", rights, ALL, "management") as site:
+        await site.change("PUT", "/exchanges/%2F/events", {"type": "topic"})
+        await site.change("PUT", "/permissions/%2F/ann", ALL)
+        await site.change("POST", "/definitions", await site.get("/definitions"))
+        changed = await site.ask("/permissions/%2F/ann", method="PUT", body=ALL | {"configure": ""})
+        assert (changed.status, "may include topic permissions" in changed.text) == (400, True)
+        assert [await may_publish(site, key) for key in ("shop.1", "pay.1")] == [bool(granted), False]
+        await site.change("POST", "/definitions", export)
+        assert await site.get("/topic-permissions") == [topic]
+        assert site.api.log.machine.vhost(0).user("ann").roles == ()
+        assert not await may_publish(site, "pay.1")
 
 
 async def test_setting_permissions_of_an_unknown_user_over_grpc_is_not_found(site: Site) -> None:

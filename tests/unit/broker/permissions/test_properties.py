@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from sybline.state_machine import versions
 from tests.support.repository import ROOT
-from tests.unit.broker.permissions.trials import ATTEMPTS, Attempt, Identity, Outcome, draw, record, serving_trials
+from tests.unit.broker.permissions.trials import ATTEMPTS, Attempt, Identity, draw, serving_trials
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +21,7 @@ async def test_check_access_rpc_matches_enforcement_and_reducing_permissions_nev
     tmp_path: Path,
 ) -> None:
     faults, allowed, checked = [], 0, 0
-    async with serving_trials(tmp_path, versions.KNOWN) as trials:
+    async with serving_trials(tmp_path) as trials:
         for seed in SEEDS:
             identity, restricted, attempts = draw(seed)
             await trials.begin(identity)
@@ -41,7 +40,7 @@ async def test_check_access_rpc_matches_enforcement_and_reducing_permissions_nev
 
 
 def is_corrected(identity: Identity, attempt: Attempt, *, is_allowed: bool) -> bool:
-    """Return whether the release notes of 0.6.0 explain a changed verdict."""
+    """Return whether rule A-12 explains a changed verdict."""
     if not is_allowed:
         return identity.has_role_without_allow
     if "aliveness" in attempt.method:
@@ -49,18 +48,19 @@ def is_corrected(identity: Identity, attempt: Attempt, *, is_allowed: bool) -> b
     return bool(identity.scopes) and attempt.method in ("Bind", "queue.bind")
 
 
-async def test_authorization_decisions_match_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
+async def test_roles_and_expressions_mean_what_they_did_in_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
     released = json.loads(lzma.decompress((ROOT / "tests/data/fifth_release/verdicts.xz").read_bytes()))
-    seeds = range(len(released))
-    before, after = [await record(tmp_path / str(each), each, seeds) for each in (5, versions.KNOWN)]
     faults, corrected = [], 0
-    for seed, *outcomes in zip(seeds, released, before, after, strict=True):
-        identity, _, attempts = draw(seed)
-        for attempt, old, same, new in zip(attempts, *outcomes, strict=True):
-            corrected += (has_changed := new.is_allowed != same.is_allowed)
-            if Outcome(*old) != same or (has_changed and not is_corrected(identity, attempt, is_allowed=new[0])):
-                faults.append(f"seed {seed}: {attempt}: 0.5.0 {old}, version 5 {same}, now {new}")
-    print(f"seeds {seeds}: {len(seeds) * ATTEMPTS} verdicts, {corrected} corrected")
+    async with serving_trials(tmp_path) as trials:
+        for seed, outcomes in enumerate(released):
+            identity, _, attempts = draw(seed)
+            await trials.begin(identity)
+            for attempt, (was_allowed, _) in zip(attempts, outcomes, strict=True):
+                is_allowed = (await trials.run(attempt)).is_allowed
+                corrected += (has_changed := is_allowed != was_allowed)
+                if has_changed and not is_corrected(identity, attempt, is_allowed=is_allowed):
+                    faults.append(f"seed {seed}: {attempt}: allowed in 0.5.0: {was_allowed}, now: {is_allowed}")
+    print(f"seeds {range(len(released))}: {len(released) * ATTEMPTS} verdicts, {corrected} corrected")
     assert not faults, "\n".join(faults)
 
 
@@ -68,7 +68,7 @@ READER, DENYING = Identity(expressions=("", "", "^jobs$"), tags=()), {"roles": (
 SCOPED = Identity(scopes=("sybline.read:*/events/b",))
 BINDING = {"exchange": "events", "routing_key": "a", "queue": "jobs"}
 CONNECT = Attempt("amqp", "basic.qos")
-# An identity, a restriction, what that opened until state version 5, and whether both may do it now.
+# An identity, a restriction, an attempt that the restriction must not open, and whether both may make it.
 CORRECTIONS = (
     (READER, DENYING, Attempt("management", "GET /queues"), False),
     (READER, DENYING, Attempt("amqp", "queue.declare", {"queue": "jobs", "durable": True}), False),
@@ -88,21 +88,18 @@ CORRECTIONS = (
 )
 
 
-@pytest.mark.parametrize("version", [5, 6])
-async def test_adding_a_deny_role_or_removing_a_role_scope_or_tag_grants_no_access_since_state_version_6(
-    tmp_path: Path, version: int
-) -> None:
-    async with serving_trials(tmp_path, version) as trials:
+async def test_adding_a_deny_role_or_removing_a_role_scope_or_tag_grants_no_access(tmp_path: Path) -> None:
+    async with serving_trials(tmp_path) as trials:
         for identity, restriction, attempt, is_allowed in CORRECTIONS:
             await trials.begin(identity)
             before = (await trials.run(attempt)).is_allowed
             await trials.change(replace(identity, **restriction))
             after = (await trials.run(attempt)).is_allowed
-            assert (before, after) == ((False, True) if version == 5 else (is_allowed, is_allowed)), attempt
+            assert (before, after) == (is_allowed, is_allowed), attempt
 
 
 async def test_routing_keys_in_oauth_scopes_restrict_an_administrator_over_amqp_as_in_rabbitmq(tmp_path: Path) -> None:
-    async with serving_trials(tmp_path, versions.KNOWN) as trials:
+    async with serving_trials(tmp_path) as trials:
         await trials.begin(Identity(scopes=("sybline.read:*/events/b", "sybline.write:*/*"), tags=("administrator",)))
         attempts = [Attempt("amqp", "queue.bind", BINDING | {"routing_key": key}) for key in "bc"]
         assert [(await trials.run(each)).is_allowed for each in attempts] == [True, False]

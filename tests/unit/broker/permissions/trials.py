@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
-from unittest import mock
 from urllib.parse import quote
 
 import grpc
@@ -19,7 +18,6 @@ import grpc
 from sybline.state_machine import commands as c
 from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.state_machine.replies import Rejected
-from tests.support.api_server import serving_api
 from tests.support.client import Client
 from tests.support.tenants import METHODS, add_vhost, call
 from tests.unit.broker.login.login_site import Site, serving_logins
@@ -316,22 +314,11 @@ def _find(attempt: Attempt, response: str) -> Outcome:
 
 
 @contextlib.asynccontextmanager
-async def serving_trials(directory: Path, version: int) -> AsyncIterator[Trials]:
+async def serving_trials(directory: Path) -> AsyncIterator[Trials]:
     roles = ", ".join(f"{each}={each}, {each}eu={each}@eu" for each in (*CUSTOM, *BUILT_IN))
-    with mock.patch("tests.support.amqp.serving_api", lambda **given: serving_api(**given | {"version": version})):
-        async with (
-            serving_logins(directory, oidc={"roles": roles}) as site,
-            site.api.client() as admin,
-            Client(site.api.address) as client,
-        ):
-            yield Trials(site, admin, client)
-
-
-async def record(directory: Path, version: int, seeds: range) -> list[list[Outcome]]:
-    """Return the outcomes of each seed."""
-    outcomes = []
-    async with serving_trials(directory, version) as trials:
-        for identity, _, attempts in map(draw, seeds):
-            await trials.begin(identity)
-            outcomes.append([await trials.run(each) for each in attempts])
-    return outcomes
+    async with (
+        serving_logins(directory, oidc={"roles": roles}) as site,
+        site.api.client() as admin,
+        Client(site.api.address) as client,
+    ):
+        yield Trials(site, admin, client)

@@ -33,31 +33,31 @@ async def test_deletion_affects_only_sections_present_in_the_body(site: Site) ->
     assert "ann" in site.api.log.machine.user_names()
 
 
-@pytest.mark.parametrize(("length", "attempts"), [("messages", "deliveries"), ("max_messages", "max_attempts")])
-async def test_export_edit_and_apply_work_with_old_and_new_limit_field_names(
-    site: Site, length: str, attempts: str
-) -> None:
-    await site.ask("POST", "/definitions", {"queues": {"q": {length: 5, attempts: 3}}})
+async def test_export_can_be_edited_and_applied(site: Site) -> None:
+    await site.ask("POST", "/definitions", {"queues": {"q": {"max_messages": 5, "max_attempts": 3}}})
     file = (await site.ask("GET", "/definitions")).data
     queue = file["queues"]["q"]
-    file["queues"]["copy"] = queue | {attempts: 4}
-    queue[length] *= 2
-    del queue[attempts]
-    file["settings"][f"queues.{length}"] = 77
+    file["queues"]["copy"] = queue | {"max_attempts": 4}
+    queue["max_messages"] *= 2
+    del queue["max_attempts"]
+    file["settings"]["queues.max_messages"] = 77
     assert (await site.ask("POST", "/definitions", file)).status == 200
     assert (await site.ask("POST", "/definitions", file)).data == {"changes": []}
     after = (await site.ask("GET", "/definitions")).data
-    found = {name: (each[length], each.get(attempts)) for name, each in after["queues"].items()}
-    assert (found, after["settings"][f"queues.{length}"]) == ({"q": (10, None), "copy": (5, 4)}, 77)
+    found = {name: (each["max_messages"], each.get("max_attempts")) for name, each in after["queues"].items()}
+    assert (found, after["settings"]["queues.max_messages"]) == ({"q": (10, None), "copy": (5, 4)}, 77)
 
 
-async def test_old_field_names_may_be_omitted_but_must_not_conflict(site: Site) -> None:
-    await site.ask("POST", "/definitions", {"queues": {"q": {"max_messages": "no limit", "max_attempts": 3}}})
+async def test_file_may_have_the_old_names_of_limits_unless_they_conflict(site: Site) -> None:
+    async def apply(**limits: int) -> int:
+        return (await site.ask("POST", "/definitions", {"queues": {"q": limits}})).status
+
+    assert [await apply(messages=6, max_messages=7), await apply(messages=5, max_messages=5, deliveries=3)] == [
+        400,
+        200,
+    ]
     queue = (await site.ask("GET", "/definitions")).data["queues"]["q"]
-    for edit in ({"messages": 6, "max_messages": 7}, {"exported_limits": "5"}):
-        assert (await site.ask("POST", "/definitions", {"queues": {"q": queue | edit}})).status == 400
-    del queue["messages"], queue["deliveries"]
-    assert (await site.ask("POST", "/definitions", {"queues": {"q": queue}})).data == {"changes": []}
+    assert (queue["max_messages"], queue["max_attempts"]) == (5, 3)
 
 
 async def test_duration_with_a_capital_m_returns_a_warning_each_time(site: Site) -> None:

@@ -74,7 +74,9 @@ class ChangeAdministration:
                     raise rejection_error(rejected)
                 if max(map(versions.required_state_version, part.commands)) > self._context.machine().version:
                     raise MembersTooOld("`sybline members list` shows what holds the state version back")
-            preview = self._context.machine().preview_changes(batch, now_ms, self._grace_ms())
+            preview = self._context.machine().preview_changes(
+                batch, now_ms, self._context.settings.retention_grace_ms()
+            )
             return (await self._build_dry_run_report(call, commands, preview)).SerializeToString()
         await self._gate.execute(call, ChangeBatch(call.caller, commands))
         return b""
@@ -134,11 +136,8 @@ class ChangeAdministration:
             lost_messages=total,
         )
 
-    def _grace_ms(self) -> int:
-        return self._context.settings.retention_grace_ms()
-
     def _describe_expected_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
-        counted, grace_ms = format_count(messages, "message"), self._grace_ms()
+        counted, grace_ms = format_count(messages, "message"), self._context.settings.retention_grace_ms()
         when = f"after a grace period of {write_duration(grace_ms)}" if grace_ms else "at once"
         texts = {
             "retention": f"the retention of stream {queue} deletes {counted} {when}",

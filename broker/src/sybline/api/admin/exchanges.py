@@ -141,11 +141,7 @@ class ExchangeAdministration:
         """Create an exchange."""
         _check_names(request)
         command = _parse_exchange_record(request).build_declaration(
-            call.caller,
-            request.name,
-            self._machine().version,
-            auto_delete=request.auto_delete,
-            internal=request.internal,
+            call.caller, request.name, auto_delete=request.auto_delete, internal=request.internal
         )
         await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, command)
@@ -288,7 +284,7 @@ def _binding_to_proto(binding: Binding, arguments: bytes) -> pb.Binding:
 def _encode_page_token(last: Binding) -> str:
     """Encode the last binding of a page as a page token.
 
-    Fields are separated by commas, as release 0.3.0 expects, or by line feeds if a field contains a comma.
+    Fields are separated by commas, or by line feeds if a field contains a comma.
     """
     fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
     return ("\n" if any("," in each for each in fields) else ",").join(fields)

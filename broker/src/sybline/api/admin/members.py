@@ -40,7 +40,6 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import (
-    member_cannot_drain_error,
     member_of_other_cluster_error,
     member_too_old_error,
     member_unreachable_error,
@@ -52,7 +51,6 @@ from sybline.service.error_mapping import (
 )
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.state_machine import versions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import SEE_CLUSTER
@@ -196,16 +194,12 @@ class Members:
         check_member_id(request.id)
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.MANAGE_CLUSTER))
         view = await self._fetch_leader_membership(call)
-        member = next((each for each in view.members if each.info.id == request.id), None)
-        if member is None:
+        if all(each.info.id != request.id for each in view.members):
             raise unknown_member_error(request.id)
         machine = self._machine()
         processes = [process for process, owner in machine.connected_processes().items() if owner == request.id]
         connections = sum([len(machine.connections_of_process(each)) for each in processes])
         if connections:
-            # The version is 0 for a member that is down. Its connections expire without its help.
-            if 0 < member.known_state_version < versions.MEMBER_DRAINS:
-                raise member_cannot_drain_error(request.id)
             await self._activity.request_drain(request.id, call.remaining_s())
         return admin.DrainMemberResponse(connections=connections).SerializeToString()
 

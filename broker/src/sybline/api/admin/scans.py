@@ -236,7 +236,7 @@ def _read_run_filter(request: pb.RunMatchingRequest) -> MessageFilter:
 def _why_kept(
     wanted: MessageFilter, with_leased: bool, decodes: bool, message: ScannedMessage, content: MessageContent
 ) -> str:
-    """Return why a purge keeps a match, or "". Release 0.7.0 decoded no body, and its scripts must not delete more."""
+    """Return why a purge keeps a match, or "". One that shows only in a decoded body is deleted only on request."""
     if not (decodes or wanted.is_text_stored(message, content)):
         return _ENCODED
     return LEASED if message.state == LEASED and not with_leased else ""

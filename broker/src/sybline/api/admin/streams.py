@@ -204,6 +204,6 @@ def _check_new_reader_name(name: str) -> None:
 
 
 def _check_reader_name(name: str) -> None:
-    """Check only the length, so that a reader to which an earlier release gave an unusable name can be deleted."""
+    """Check only the length, because a stored reader may have a name that is invalid today, and must be deletable."""
     if not 0 < len(name.encode()) <= limits.QUEUE_NAME_BYTES_MAX:
         raise invalid("reader", "reader must be a name of 1 to {} bytes", limits.QUEUE_NAME_BYTES_MAX)

@@ -173,14 +173,11 @@ class ConsumeStream:
         await asyncio.wait((closed,), timeout=_CLOSE_S)
 
     async def _read_resumption(self, first: pb.ConsumeRequest) -> ConsumerResumeState | None:
-        """Return the client's resume request, or None unless both the client and the cluster support resuming."""
+        """Return the client's resume request, or None if the client does not resume its calls."""
         if first.subscription and self._call.headers.get(RESUMABLE_KEY) == "true":
             return read_resumption(first, self._call.caller)
         if first.HasField("resume"):
-            raise invalid(
-                "resume",
-                "resuming a consumer needs state version 6, the subscription field, and the metadata syb-resumable",
-            )
+            raise invalid("resume", "resuming a consumer needs the subscription field, and the metadata syb-resumable")
         return None
 
     def _prepare_resumable_session_response(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:

@@ -105,8 +105,7 @@ def read_frame(
     largest = max(sizes) if headers is None else max(sizes) + max(map(len, headers.sets))
     rejected: list[RejectedMessages] = []
     if has_empty or largest > body_bytes_max or options.errors or (headers is not None and headers.errors):
-        # Release 0.2.0 rejects empty bodies, and a resent frame must get the same rejections after an upgrade (T-2).
-        # So only `destinations` allows them, with which no part of such a frame is stored before state version 3.
+        # Only a frame with `destinations` may have empty bodies (P-5). All members must reject alike (T-2).
         allows_empty = bool(request.destinations)
         rejected = _find_invalid_messages(first, rows, headers, options.errors, body_bytes_max, allows_empty)
     kept: Sequence[int] = range(len(rows))

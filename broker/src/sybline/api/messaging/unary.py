@@ -73,7 +73,7 @@ class _Messaging:
         command = structs.replace(content.command, sequence=0)
         if key:
             digest = hashlib.sha256(request.SerializeToString(deterministic=True)).digest()
-            # Before state version 3, which options require, the idempotency key of a frame would be ignored.
+            # The state machine ignores the idempotency key of a frame without options.
             command = structs.replace(
                 command,
                 idempotency_key=key,

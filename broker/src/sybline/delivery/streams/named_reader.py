@@ -78,8 +78,7 @@ class OffsetStoringReader(StreamReader):
                 self._is_standby, self._cursor, self._stored = False, known.offset, known.offset
                 self.schedule_if_ready()
             return stream
-        may_wait = self._may_stand_by
-        if known is not None and may_wait and (known.holder or self._is_standby):
+        if known is not None and self._may_stand_by and (known.holder or self._is_standby):
             self._stand_by(stream, known)
         else:
             self._fail(Rejected(Reason.READER_FENCED, self.queue, (self._options.name,)))

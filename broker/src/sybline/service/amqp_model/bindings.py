@@ -12,21 +12,16 @@ from sybline.state_machine.replies import Reason, Rejected
 _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
-def _encode_arguments(client: Actor, arguments: FieldTable) -> bytes | None:
-    """Encode binding arguments for storage, or return None if the cluster's state version does not support them."""
-    return write_arguments(arguments)
-
-
 async def add_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Add a binding to a named exchange. Nothing is written to the log if it already exists locally."""
-    command = AddBinding(client.login, *binding, _encode_arguments(client, arguments) or b"")
+    command = AddBinding(client.login, *binding, write_arguments(arguments))
     if not client.vhost().is_bound(command):
         await client.execute(command)
 
 
 async def remove_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Remove a binding to a named exchange, if it exists with these arguments."""
-    await propose_removal(client, RemoveBinding(client.login, *binding, _encode_arguments(client, arguments)))
+    await propose_removal(client, RemoveBinding(client.login, *binding, write_arguments(arguments)))
 
 
 async def propose_removal(client: Actor, command: Unbind | RemoveBinding) -> None:

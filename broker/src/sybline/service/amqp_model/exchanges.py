@@ -87,10 +87,7 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
     check_binding_key(record.hashed.get(arguments.HASH_HEADER, ""), field=arguments.HASH_HEADER)
     if record.alternate:
         check_exchange_name(record.alternate, field="alternate-exchange", what="alternate-exchange")
-    version = client.machine().version
-    return record.build_declaration(
-        client.login, name, version, auto_delete=method.auto_delete, internal=method.internal
-    )
+    return record.build_declaration(client.login, name, auto_delete=method.auto_delete, internal=method.internal)
 
 
 def _check_redeclaration(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:

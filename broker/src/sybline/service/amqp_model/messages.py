@@ -53,10 +53,12 @@ _DELAY_NAME: Final = encode_short_string(DELAY_HEADER)
 
 
 # --- publishing ---
-def check_cc_headers(state_version: int, headers: FieldTable) -> bool:
-    """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
+def check_cc_headers(headers: FieldTable) -> bool:
+    """Validate the headers CC and BCC, and return whether the message has one of them (R-13)."""
+    if "CC" not in headers and "BCC" not in headers:
+        return False
     for name in COPY_HEADERS:
-        # Programs of earlier releases may send an empty value for no keys.
+        # An empty value of any type means no keys.
         if headers.get(name) not in (None, "", b"", {}) and not isinstance(headers[name], list):
             raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
     keys = list_cc_keys(to_json({name: headers.get(name) for name in COPY_HEADERS}))
