@@ -13,7 +13,6 @@ from sybline.state_machine import versions
 WHOLE_BROKER: Final = Path(__file__).resolve().parents[1] / "data/rabbitmq/rabbitmqctl.json"
 ONE_VHOST: Final = WHOLE_BROKER.with_name("management-vhost.json")  # its virtual host `/`, from the management UI
 EMPTY: Final = Definitions({}, {}, {}, {}, state_version=versions.KNOWN, default_vhost="/")
-EARLIER: Final = Definitions({}, {}, {}, {}, state_version=3)  # a cluster with members of release 0.3.0
 
 
 def imported(

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from sybline.state_machine import commands as c
-from sybline.state_machine import versions
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from tests.support.api_server import Api
@@ -22,27 +21,18 @@ from tests.support.replicas import batch, frame
 SEEDS = range(first := int(os.environ.get("SEED") or 1), first + int(os.environ.get("N") or 3))
 QUEUES, STREAM, EXCHANGES, KEYS = ("q0", "q1", "q2"), "s", ("x0", "x1", "x2"), ("a", "b")
 _PUBLISHED = 3
-# What keeps the changes from taking effect together: the state version, and the limits to lower.
-CONDITIONS: dict[str, tuple[int, dict[str, int]]] = {
-    "one batch": (versions.KNOWN, {}),
-    "state version 5": (5, {}),
-    "too many changes": (versions.KNOWN, {"sybline.limits.CHANGES_PER_BATCH_MAX": 2}),
-    "slow matching": (
-        versions.KNOWN,
-        {
-            "sybline.limits.BATCH_MATCHING_STEPS_MAX": 1,
-            "sybline.limits.ENTRY_MATCHING_STEPS_MAX": 1,
-        },
-    ),
+# The limits to lower, so that the changes cannot take effect together.
+CONDITIONS: dict[str, dict[str, int]] = {
+    "one batch": {},
+    "too many changes": {"sybline.limits.CHANGES_PER_BATCH_MAX": 1},
+    "slow matching": {"sybline.limits.BATCH_MATCHING_STEPS_MAX": 1, "sybline.limits.ENTRY_MATCHING_STEPS_MAX": 1},
 }
 
 
-def set_condition(name: str, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Lower the limits of a condition, and return its state version."""
-    version, lowered = CONDITIONS[name]
-    for limit, value in lowered.items():
+def set_condition(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lower the limits of a condition."""
+    for limit, value in CONDITIONS[name].items():
         monkeypatch.setattr(limit, value)
-    return version
 
 
 def tick_while_policies_are_pending(api: Api) -> None:

@@ -73,6 +73,8 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await page.get_by_role("button", name="Limits").click()
     await fill(page, "Change", "The limits were updated.", messages="7")
     await expect(page.get_by_text("Max messages: 7")).to_be_visible()
+    await page.get_by_role("button", name="Limits").click()
+    await fill(page, "Change", "Nothing was changed.")
     await page.get_by_role("button", name="Access").click()
     await fill(page, "Save", "The access lists were updated.", producers="ann\nrole:auditor")
     await page.reload()
@@ -165,7 +167,7 @@ async def test_dead_letters_are_redriven_by_reason(page: Page, api: Api, client:
             if message.body == b"wrong":
                 message.reject()
                 break
-            message.give_back()
+            message.nack()
     await log_in(page)
     await page.get_by_role("link", name="Dead letters", exact=True).click()
     await expect(page.get_by_role("row", name="orders")).to_contain_text(

@@ -136,8 +136,6 @@ async def test_policies_exchanges_and_users_are_listed_for_all_virtual_hosts(pag
     await move_to(page, "exchanges")
     await page.get_by_role("link", name="events").click()
     await expect(page.get_by_label("Settings")).to_contain_text("topic")
-    await move_to(page, "consumers")  # A bookmark of release 0.5.0.
-    await expect(page.get_by_role("heading", level=1)).to_have_text("Sessions")
 
 
 async def test_overall_publish_rate_is_the_sum_over_all_virtual_hosts(page: Page, amqp: Amqp) -> None:

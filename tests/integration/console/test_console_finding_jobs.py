@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, expect
 
-from sybline.service import message_filter, scans
+from sybline.service import scans
 from sybline.v1 import mq_pb2
 from tests.integration.console.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
 from tests.integration.console.incident import BLOCKS, MAIL_ERROR, Incident, delete_the_flood, select_the_mail_errors
@@ -122,19 +122,6 @@ async def test_actions_use_the_typed_search_and_stop_at_the_confirmed_number(pag
         await broker.publish("q", b"later")
         await fill(page, "Delete the messages", f"2 messages deleted. {more}")
     assert (total(api), total(api, "q-dlq")) == (1, 2)
-
-
-async def test_member_without_types_of_errors_still_lists_their_texts(
-    page: Page, api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for field in ("cause", "error_type"):
-        monkeypatch.delitem(message_filter._FIELDS, field)
-    async with connect(api) as broker:
-        await broker.create_queue("q")
-        await broker.publish("q", b"job", headers={"x-exception-message": "KeyError: 'vat'"})
-    await log_in(page)
-    await move_to(page, "/queues?name=q")
-    await expect(page.get_by_role("link", name="KeyError: 'vat'")).to_be_visible()
 
 
 async def search(page: Page, text: str) -> None:

@@ -66,7 +66,6 @@ _PAGES: Final = (
     "dead-letters",
     "schedules",
     "sessions",
-    "consumers",  # The address of the sessions before release 0.6.0.
     "connections",
     "members",
     "users",
@@ -203,7 +202,7 @@ class Console:
             if error.code() is not grpc.StatusCode.UNAUTHENTICATED:
                 raise
             response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
-        cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
+        cluster = self._name or response.cluster_id
         problem = self._https_required_message(request)
         return JSONResponse(
             {

@@ -59,7 +59,7 @@ def _render_queue_fields_js() -> str:
     tables = {
         "LIMITS": [{name: getattr(each, name) for name in limit_keys} for each in LIMITS],
         "POLICY": [
-            {name: value for name, value in asdict(each).items() if name not in ("since", "widened")}
+            {name: value for name, value in asdict(each).items() if name != "since"}
             | {"kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
             for each in FEATURE_FIELDS
         ],

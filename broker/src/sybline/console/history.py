@@ -10,14 +10,7 @@ from itertools import zip_longest
 from typing import Any, Final
 
 from sybline.client.job_views.queues import effective_options
-from sybline.console.troubles import (
-    REJECTED_WITHIN_S,
-    QueueProblem,
-    Trend,
-    count_rejected,
-    describe_delivery_throttle,
-    find_queue_problems,
-)
+from sybline.console.troubles import QueueProblem, Trend, describe_delivery_throttle, find_queue_problems
 from sybline.v1 import queues_pb2 as pb
 
 EVERY_S: Final = 2.0
@@ -37,8 +30,6 @@ class _QueueSamples:
     at_s: float
     published: int
     acked: int
-    rejected: int
-    rejected_at_s: float = float("-inf")  # when `rejected` last rose
     ready: deque[float] = field(default_factory=_new_ring_buffer)
     rates_in: deque[float] = field(default_factory=_new_ring_buffer)
     rates_out: deque[float] = field(default_factory=_new_ring_buffer)
@@ -68,7 +59,7 @@ class History:
             known = self._queues.get(queue.name)
             # A queue is new, was created again, or was last sampled so long ago that a mean rate would mislead.
             if known is None or published < known.published or now_s - known.at_s > _FORGOTTEN_S:
-                known = self._queues[queue.name] = _QueueSamples(now_s, published, out, count_rejected(queue))
+                known = self._queues[queue.name] = _QueueSamples(now_s, published, out)
                 known.ready.append(depth)  # A rate needs a second sample.
                 continue
             passed_s = now_s - known.at_s
@@ -77,10 +68,7 @@ class History:
             rate_in = round((published - known.published) / passed_s, 1)
             rate_out = round(max(0, out - known.acked) / passed_s, 1)
             known.add(depth, rate_in, rate_out, samples=min(round(passed_s / EVERY_S), KEPT))
-            rejected = count_rejected(queue)
-            if rejected > known.rejected:
-                known.rejected_at_s = known.at_s  # The earliest possible time, so that an old rejection is not new.
-            known.at_s, known.published, known.acked, known.rejected = now_s, published, out, rejected
+            known.at_s, known.published, known.acked = now_s, published, out
         for name in [name for name, known in self._queues.items() if now_s - known.at_s > _FORGOTTEN_S]:
             del self._queues[name]
 
@@ -130,7 +118,6 @@ class History:
             ready_before=int(known.ready[-min(_TREND, len(known.ready))]),
             rate_in=known.rates_in[-1],
             rate_out=known.rates_out[-1],
-            has_rejected=known.at_s - known.rejected_at_s <= REJECTED_WITHIN_S,
         )
         return find_queue_problems(queue, trend)
 

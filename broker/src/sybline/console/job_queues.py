@@ -13,7 +13,7 @@ from sybline.console.history import ShownQueue
 from sybline.v1 import queues_pb2 as pb
 
 _BUSIEST_MAX: Final = 20
-_HIDDEN: Final = (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED)
+_HIDDEN: Final = (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND)
 
 
 def add_job_fields(rows: Sequence[ShownQueue], queues: Sequence[pb.Queue]) -> None:

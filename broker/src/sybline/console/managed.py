@@ -19,7 +19,7 @@ _QUEUE: Final = "queue"
 _USER: Final = "user"
 _DISABLING_ROLE: Final = "DENY"  # The operator leaves a disabled user disabled.
 _SINGLE_LOOKUPS_MAX: Final = 5  # A command that changes more queues lists them all once.
-_OF_QUEUES: Final = ("DefineQueue", "ConfigureQueue", "UpdateQueue", "DeleteQueue", "BindQueue", "UnbindQueue")
+_OF_QUEUES: Final = ("DefineQueue", "ConfigureQueue", "DeleteQueue", "BindQueue", "UnbindQueue")
 _OF_USERS: Final = (
     "SetPassword",
     "DeleteUser",
@@ -108,7 +108,7 @@ class ManagedObjects:
                 self._listed[target.kind] = {}
                 self._listed[target.kind] = await self._list_owners(target.kind)
         except grpc.aio.AioRpcError:
-            # The object is missing, the user may not see owners, or the member is old. The change may still work.
+            # The object is missing, or the user may not see owners. The change may still work.
             return ""
         is_claimed = isinstance(target.kind, ClaimKind)
         return self._listed[target.kind].get(build_claim(target.kind, target.name) if is_claimed else target.name, "")

@@ -63,7 +63,6 @@ class Trend(NamedTuple):
     ready_before: int  # about a minute ago
     rate_in: float
     rate_out: float
-    has_rejected: bool  # The counter rose within REJECTED_WITHIN_S. Older members do not report the time of that.
 
 
 def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[QueueProblem]:
@@ -74,7 +73,7 @@ def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[Que
         trend: Its recent history. Without one, growth is not detected.
     """
     found = (
-        *_capacity_problems(queue, trend),
+        *_capacity_problems(queue),
         *_dead_letter_problems(queue),
         *_key_problems(queue),
         *_retention_problems(queue),
@@ -122,7 +121,7 @@ def count_rejected(queue: pb.Queue) -> int:
     return sum(count for reason, count in queue.totals.refused.items() if reason != SKIPPED)
 
 
-def _capacity_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueueProblem]:
+def _capacity_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
     limits, options, counts = queue.limits, queue.options, queue.counts
     if queue.HasField("effective_options"):
         options = queue.effective_options
@@ -146,7 +145,7 @@ def _capacity_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueuePr
     rejected = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min"
     if 0 < counts.last_vhost_full_ms_ago <= REJECTED_WITHIN_S * 1000:
         yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} because its virtual host was full.")
-    elif 0 < counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
+    elif 0 < counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000:
         total = format_count(count_rejected(queue), "message")
         yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} ({total} since it was created).")
     if ALMOST_FULL <= fill < 1:

@@ -25,7 +25,7 @@ class VhostQueues(NamedTuple):
 
 
 async def list_vhosts(session: UserSession) -> Sequence[vhosts_pb2.Vhost]:
-    """Return the virtual hosts that the user may access, or [] if the member predates release 0.4.0."""
+    """Return the virtual hosts that the user may access."""
     found = await session.for_cluster().call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
     return list(found.vhosts)
 

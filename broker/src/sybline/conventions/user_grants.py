@@ -46,7 +46,7 @@ def expand_grants(grants: Mapping[str, Any]) -> dict[str, list[str]]:
     parts += _expand_direct(grants.get(CELERY_DIRECT) or ())
     parts += [EXTRAS[name] for name in grants.get(CELERY_EXTRAS) or ()]
     parts += _expand_dramatiq(grants.get(DRAMATIQ) or ())
-    # A grant that fitted into a role in release 0.9.0 must still fit.
+    # The additions are left out if they make the role too large, so that a stored SyblineUser still applies.
     allowed = _merge([*parts, *_expand_celery_additions(grants.get(CELERY) or ())])
     size = sum(len(json.dumps(",allow:".join(names))) for names in allowed.values())
     return allowed if size <= _NAMES_BYTES_MAX else _merge(parts)

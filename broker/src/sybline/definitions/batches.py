@@ -15,7 +15,6 @@ from sybline import limits
 from sybline.definitions.model import POLICY_SECTIONS, Change, Definitions
 from sybline.definitions.steps.order import plan_steps
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
-from sybline.queue_options import QueueOptions
 from sybline.state_machine.vhosts.policies import batch_matching_budget, estimate_matching_steps
 from sybline.util.pacing import Pacer
 from sybline.v1 import queues_pb2, vhosts_pb2
@@ -26,7 +25,6 @@ _OPTION_FIELDS: Final = {
     "Vhosts.DeletePolicy": "delete_policy",
     "Queues.DefineQueue": "define_queue",
     "Queues.ConfigureQueue": "configure_queue",
-    "Queues.UpdateQueue": "update_queue",
 }
 # The fields of TopologyChange.
 _FIELDS: Final = {
@@ -178,16 +176,11 @@ def merge_queue_changes(changes: Iterable[Change]) -> list[Change]:
     for change in changes:
         first, second = merged[-1].request if merged else None, change.request
         if (
-            isinstance(first, queues_pb2.UpdateQueueRequest | queues_pb2.ConfigureQueueRequest)
+            isinstance(first, queues_pb2.ConfigureQueueRequest)
             and isinstance(second, queues_pb2.ConfigureQueueRequest)
             and first.name == second.name
         ):
-            options = (
-                QueueOptions.from_limits(first.limits).specified()
-                if isinstance(first, queues_pb2.UpdateQueueRequest)
-                else first.options
-            )
-            both = queues_pb2.ConfigureQueueRequest(name=first.name, options=options)
+            both = queues_pb2.ConfigureQueueRequest(name=first.name, options=first.options)
             both.MergeFrom(second)
             merged[-1] = replace(change, request=both, parts=2)
         else:

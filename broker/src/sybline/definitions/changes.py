@@ -107,12 +107,7 @@ def _diff_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: b
     managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}
     settings = {**cluster.settings, **file.settings}
     current, wanted = (
-        replace(
-            current,
-            settings=settings,
-            state_version=cluster.state_version,
-            managers={**current.managers, **managed_users},
-        ),
+        replace(current, settings=settings, managers={**current.managers, **managed_users}),
         file.vhosts[name],
     )
     warnings = [*_warn_of_managed_objects(current, wanted)]

@@ -1,8 +1,8 @@
 """A dry run of changes on a copy of the cluster, so that a file is applied completely or not at all.
 
-The copy is in memory and has all of the cluster's definitions, but no messages. It runs the real API
-and state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do
-not support. Only a concurrent change can still make the real run fail.
+The copy is in memory and has all of the cluster's definitions, but no messages. It runs the real API and state
+machine at the cluster's state version, so it rejects what the cluster would reject. Only a concurrent change can still
+make the real run fail.
 """
 
 import asyncio
@@ -116,8 +116,7 @@ class _ScratchCluster:
         services = MemberServices(parts)
         self._dispatcher = Dispatcher(parts, services.gate)
         build_admin_services(services, self._dispatcher)
-        # Filling the copy may need newer commands than the first releases have.
-        self._log.apply(RaiseVersion(min(max(current.state_version, versions.VHOSTS), versions.KNOWN)))
+        self._log.apply(RaiseVersion(min(current.state_version, versions.KNOWN)))
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
 
     async def load_definitions(self) -> None:
@@ -132,7 +131,6 @@ class _ScratchCluster:
             self._create_vhost(caller, current.default_vhost, current),
             vhosts={name: self._create_vhost(caller, name, vhost) for name, vhost in current.vhosts.items()},
             default_vhost=current.default_vhost,
-            state_version=self._log.machine.version,
         )
         try:
             await _apply_changes(
@@ -145,7 +143,6 @@ class _ScratchCluster:
                 f"because the cluster's current definitions fail to load into the scratch copy: {error}"
             ) from error
         self._hasher.pepper_ids = current.pepper_ids
-        self._log.version = current.state_version
         self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
 
     def _create_vhost(self, caller: Caller, name: str, current: Definitions) -> Definitions:
@@ -202,11 +199,9 @@ class _ScratchCluster:
 class _VersionGatedLog(InMemoryLog):
     """An in-memory log that accepts only the commands that all members of the real cluster support."""
 
-    version = versions.KNOWN
-
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        if versions.required_state_version(command) > self.version:
-            raise MembersTooOld("`sybline members list` shows which members run an earlier version of Sybline")
+        if versions.required_state_version(command) > self.machine.version:
+            raise MembersTooOld("`sybline members list` shows which members hold the state version back")
         return await super().propose(command, deadline_s=deadline_s)
 
 

@@ -123,17 +123,6 @@ def diff_declaration_fields(has: Definition, exchange: Definition) -> list[str]:
     return [key for key, unset in EXCHANGE_RECORD.items() if key in exchange and exchange[key] != has.get(key, unset)]
 
 
-def check_declaration_fields_supported(current: Definitions, wanted: Definitions) -> None:
-    """Raise InvalidDefinitions if old members would ignore an exchange's durable, auto_delete, delayed or arguments."""
-    for level in ():
-        for name, exchange in level.exchanges.items():
-            if keys := diff_declaration_fields({}, exchange):
-                raise InvalidDefinitions(
-                    f"exchange {name}: {keys[0]} is not supported while some members run an earlier version of "
-                    "Sybline; `sybline members list` names them"
-                )
-
-
 def plan_bindings(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
     """Yield the binding changes of the wanted exchanges. Binds precede unbinds, so that no message is missed.
 

@@ -52,7 +52,7 @@ from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOU
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
-from sybline.util.text import escape_controls, explain_invisible_character, trim
+from sybline.util.text import escape_controls, trim
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
 FILE_VALUES_MAX: Final = 600_000  # enough for as many queues, bindings and users as a cluster may have
@@ -196,8 +196,7 @@ class _Entry:
 
     def as_entries(self) -> Iterator[tuple[str, "_Entry"]]:
         if not isinstance(self.value, dict | None):
-            hint = explain_invisible_character(self.value) if isinstance(self.value, str) else ""
-            raise self.error(f"must be a mapping{hint}")
+            raise self.error("must be a mapping")
         return ((key, self._child(key)) for key in self.value or ())
 
     def as_fields(self, known: Collection[str]) -> dict[str, "_Entry"]:
@@ -205,9 +204,7 @@ class _Entry:
         for key, _ in self.as_entries():
             if key not in known:
                 shown = quote_key(redact_value_in_key(key))
-                raise self.error(
-                    f"{shown} is unknown; known are {', '.join(known)}{explain_invisible_character(key)}", at=key
-                )
+                raise self.error(f"{shown} is unknown; known are {', '.join(known)}", at=key)
         return {key: entry for key, entry in self.as_entries() if entry.value is not None}
 
     def as_text(self) -> str:

@@ -17,8 +17,8 @@ policies:
 vhosts:
   billing: {limits: {max_queues: 100}, queues: {invoices: {}}, users: {shop: {roles: [PRODUCER]}}}
 
-The top level describes the default virtual host and global objects. In memory, a limit has its legacy key
-(`Limit.key`). An export omits default values, and uses key names that all members of the cluster can read.
+The top level describes the default virtual host and global objects. In memory, a limit has its short key
+(`Limit.key`). An export omits default values.
 """
 
 import json
@@ -58,10 +58,6 @@ _CLAIMED_SECTIONS: Final[dict[str, str]] = {
     ClaimKind.POLICY: "policies",
     ClaimKind.OPERATOR_POLICY: "operator_policies",
 }
-# State versions.
-EXCHANGES_SINCE: Final = 3
-VHOSTS_SINCE: Final = 4  # The same for policies, tags, routing by headers, and the new names of limits in exports.
-DEFINITIONS_SINCE: Final = 5  # Members store the type, arguments and defaults of a queue, and the EXCHANGE_RECORD.
 SIDES: Final = ("producers", "consumers")  # of an access list
 GROUPS: Final = "groups"  # In the entry of a queue: the options of single groups, by their names.
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
@@ -140,7 +136,7 @@ class Definitions:
     # The sections that a file has; the others are left alone. In an entry of a cluster, those that the caller may read.
     sections: frozenset[str] = frozenset()
     # Only of a cluster:
-    default_vhost: str = ""  # its name; empty while members do not support others
+    default_vhost: str = ""  # its name
     chosen: frozenset[str] = frozenset()  # the settings that an administrator set
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
     temporary_queues: Mapping[str, Definition] = field(default_factory=dict)  # exclusive and auto-delete ones
@@ -148,7 +144,7 @@ class Definitions:
     job_dead_letters: Mapping[str, Definition] = field(default_factory=dict)
     pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
     inactive_tags: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by user; see `User.inactive_tags`
-    state_version: int = 0  # determines which commands all its members support
+    state_version: int = 0  # The dry run has it too, so it rejects what an unfinished upgrade does not allow yet.
     # The controllers that manage objects, by section and name. No file changes or deletes these objects.
     managers: Mapping[tuple[str, str], str] = field(default_factory=dict)
 
@@ -210,8 +206,6 @@ class Definitions:
     ) -> "Definitions":
         """Return a copy with these exchanges and bindings.
 
-        Auto-delete exchanges are omitted while the cluster has older members, which cannot create them.
-
         A binding is omitted if its source or destination is not in the definitions.
         """
         defined: dict[str, Definition] = {}
@@ -219,7 +213,7 @@ class Definitions:
         for each in exchanges:
             if each.auto_delete:
                 managers["exchanges", each.name] = DECLARER
-            defined[each.name] = build_exchange_entry(each, has_record=True)
+            defined[each.name] = build_exchange_entry(each)
         for binding in bindings:
             fields = {
                 "routing_key": binding.routing_key,
@@ -241,7 +235,7 @@ class Definitions:
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
 
     def as_content(self) -> dict[str, Any]:
-        """Return this cluster's definitions file as a dict. Empty sections that old releases lack are omitted."""
+        """Return this cluster's definitions file as a dict. Empty exchanges, policies and vhosts are omitted."""
         roles = {
             name: rights | ({"expressions": self.expressions[name]} if name in self.expressions else {})
             for name, rights in self.roles.items()
@@ -280,15 +274,14 @@ class Definitions:
         return {"queues": {name: rename_limits_for_export(queue) for name, queue in queues.items()}, **later}
 
 
-def build_exchange_entry(exchange: exchanges_pb2.Exchange, *, has_record: bool) -> Definition:
+def build_exchange_entry(exchange: exchanges_pb2.Exchange) -> Definition:
     """Return an exchange's definitions entry, without bindings and unset fields."""
     fields: Definition = {key: getattr(exchange, key) for key in ("alternate", "internal", "auto_delete", *HASH_KEYS)}
     if exchange.alternate == exchange.name:  # AMQP allows that. It has no effect, and CreateExchange rejects it.
         del fields["alternate"]
-    if has_record:
-        fields |= {"delayed": exchange.delayed, "arguments": json.loads(exchange.arguments or "{}")}
+    fields |= {"delayed": exchange.delayed, "arguments": json.loads(exchange.arguments or "{}")}
     defined = {"kind": kind_from_proto(exchange.kind), **{key: value for key, value in fields.items() if value}}
-    if has_record and exchange.HasField("durable"):
+    if exchange.HasField("durable"):
         defined["durable"] = exchange.durable
     return defined | {"bindings": []}
 
@@ -324,7 +317,7 @@ def _export_setting(value: str) -> str | int | float | None:
 def _is_implicit_dead_letter_queue(dead_letters: Definition, owner: Definition) -> bool:
     """Return whether the source queue's `dead_letters: true` fully describes a dead-letter queue.
 
-    An export then omits the queue's own entry, which earlier releases would reject.
+    An export then omits the queue's own entry.
     """
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
@@ -341,18 +334,14 @@ def definitions_from_responses(
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [each for each in queues if not each.delayed_exchange], [*roles]
     of_jobs = {each.dead_letter_queue for each in queues if each.job_defaults.dead_letter_queue}
-    letters = {each.name: build_queue_entry(each, settings.state_version) for each in queues if each.name in of_jobs}
+    letters = {each.name: build_queue_entry(each) for each in queues if each.name in of_jobs}
     queues = [each for each in queues if each.name not in of_jobs]  # Workers create them again.
     transient = _find_temporary_queues(queues)
-    temporary = {
-        each.name: build_queue_entry(each, settings.state_version) for each in queues if each.name in transient
-    }
-    queues = [
-        queue for queue in queues if queue.name not in transient or _is_declared_durable(queue, settings.state_version)
-    ]
+    temporary = {each.name: build_queue_entry(each) for each in queues if each.name in transient}
+    queues = [queue for queue in queues if queue.name not in transient or _is_declared_durable(queue)]
     empty_roles = {role.name for role in roles if not role.rights}
     return Definitions(
-        queues={queue.name: build_queue_entry(queue, settings.state_version) for queue in queues},
+        queues={queue.name: build_queue_entry(queue) for queue in queues},
         roles={
             role.name: {right.action: _build_permission_entry(right) for right in role.rights}
             for role in roles
@@ -381,7 +370,7 @@ def definitions_from_responses(
     )
 
 
-def _is_declared_durable(queue: queues_pb2.Queue, state_version: int) -> bool:
+def _is_declared_durable(queue: queues_pb2.Queue) -> bool:
     """Return whether an auto-delete queue was declared durable, as provisioning tools do."""
     is_temporary = queue.options.exclusive or queue.dead_letter_queue or queue.name.startswith("amq.")
     is_durable = bool(queue.definition.type) and queue.definition.durable
@@ -394,7 +383,7 @@ def _find_temporary_queues(queues: Iterable[queues_pb2.Queue]) -> set[str]:
     return {name for queue in found for name in (queue.name, queue.dead_letter_queue) if name}
 
 
-def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition:
+def build_queue_entry(queue: queues_pb2.Queue) -> Definition:
     """Convert a Queue message from the API to its entry in a definitions file."""
     defined: Definition = {
         "routing_keys": [*queue.routing_keys],
@@ -415,7 +404,7 @@ def build_queue_entry(queue: queues_pb2.Queue, state_version: int) -> Definition
 def _build_option_sources(definition: queues_pb2.QueueDefinition) -> Definition:
     """Return the entry fields that a queue's options derive from: type, arguments, defaults and explicit options.
 
-    The export also keeps the resulting option values, because existing scripts read them.
+    The entry also has the resulting option values, so that a reader need not derive them.
     """
     origins = {
         "type": definition.type,

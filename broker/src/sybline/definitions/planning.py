@@ -12,12 +12,9 @@ from sybline.definitions.batches import plan_calls, plan_previews
 from sybline.definitions.changes import ChangePlan, diff_definitions
 from sybline.definitions.counts import check_counts
 from sybline.definitions.dry_run import dry_run_changes
-from sybline.definitions.exchanges import check_declaration_fields_supported
 from sybline.definitions.groups import add_group_exceptions
 from sybline.definitions.model import (
     CONSUMERS,
-    DEFINITIONS_SINCE,
-    EXCHANGES_SINCE,
     SECTIONS,
     VHOST_SECTIONS,
     Definitions,
@@ -72,7 +69,7 @@ async def fetch_vhost_contents(call: Calling, settings: admin_pb2.ListSettingsRe
 
 @contextmanager
 def _suppress_permission_denied() -> Iterator[None]:
-    """Suppress permission-denied errors. Unlike querying permissions first, this works with members of any release."""
+    """Suppress permission-denied errors."""
     try:
         yield
     except Exception as error:  # Each way of calling has its own error type.
@@ -131,11 +128,6 @@ def _warn_of_export_omissions(current: Definitions) -> Iterator[str]:
     for what, count in temporary.items():
         if count:
             yield f"the export leaves out {what} ({count}) with their bindings; their programs declare them"
-    if EXCHANGES_SINCE <= current.state_version < DEFINITIONS_SINCE:
-        yield (
-            "the export lacks the types and arguments that AMQP clients have declared, so policies may treat a copy "
-            "differently; export again when all members are upgraded"
-        )
 
 
 def _check_vhosts_readable(current: Definitions, vhosts: Iterable[str]) -> None:
@@ -171,7 +163,6 @@ async def plan_changes(
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    check_declaration_fields_supported(current, wanted)
     return await plan_changes_from(call, current, wanted, delete=delete, is_dry_run=is_dry_run)
 
 

@@ -4,7 +4,6 @@ import json
 from collections.abc import Iterator
 
 from sybline import limits
-from sybline.client.declarations import build_zero_max_messages_request
 from sybline.definitions.groups import plan_groups
 from sybline.definitions.model import (
     DEAD_LETTER_LIMITS,
@@ -80,8 +79,8 @@ def _plan_ordinary_queue(
 def _desired_definition(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
     """Return the desired definition of a queue.
 
-    An entry without `type` (the legacy format) replaces all of the queue's options. The queue still keeps its type and
-    arguments, because policies and client redeclarations depend on them.
+    An entry without `type` replaces all of the queue's options. The queue still keeps its type and arguments,
+    because policies and client redeclarations depend on them.
     """
     try:
         wanted = queue_request_from_entry(given).to_definition(defaults)
@@ -137,17 +136,14 @@ def build_redefinition(name: str, definition: QueueDefinition) -> queues_pb2.Def
     return queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(definition), replace=True)
 
 
-def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition | None) -> Iterator[Change]:
-    fields = {"name": name, "routing_keys": queue["routing_keys"], "dead_letters": queue.get("dead_letters")}
-    options, action = QueueOptions.from_keys(queue), f"create queue {name}"
-    if definition is not None:
-        request = queues_pb2.DefineQueueRequest(**fields, definition=_build_definition(definition))
-        yield Change(action, "Queues.DefineQueue", request)
-    elif options.non_default_non_limit_options():
-        declaration = queues_pb2.DeclareQueueRequest(**fields, options=options.specified())
-        yield Change(action, "Queues.DeclareQueue", declaration)
-    else:  # Members of release 0.2.0 have only this method.
-        yield Change(action, "Queues.CreateQueue", queues_pb2.CreateQueueRequest(**fields, limits=_build_limits(queue)))
+def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition) -> Iterator[Change]:
+    request = queues_pb2.DefineQueueRequest(
+        name=name,
+        routing_keys=queue["routing_keys"],
+        dead_letters=queue.get("dead_letters"),
+        definition=_build_definition(definition),
+    )
+    yield Change(f"create queue {name}", "Queues.DefineQueue", request)
     yield from _plan_access_lists(name, {}, queue)
 
 
@@ -160,7 +156,7 @@ def _plan_dead_letter_queue(
         # Dead letters have the content of the queue's messages, so a new dead-letter queue is as restricted.
         given = {"consumers": owner.get("consumers", [])}
     source = current.queues.get(name.removesuffix(limits.DEAD_LETTER_SUFFIX))
-    if source is None:  # CreateQueue creates or adopts it, and gives it the limits of its queue.
+    if source is None:  # DefineQueue creates or adopts it, and gives it the limits of its queue.
         has = {"routing_keys": [], **has, **_inherit_limits(owner)}
     elif not has:  # It is added before its queue changes.
         has = {"routing_keys": [], "consumers": source.get("consumers", []), **_inherit_limits(source)}
@@ -194,14 +190,13 @@ def _plan_dead_letter_queue_update(
 def _plan_queue_update(
     name: str, has: Definition, queue: Definition, definition: QueueDefinition | None, *, keeps_pause: bool
 ) -> Iterator[Change]:
+    """Yield the changes to an existing queue. A dead-letter queue has no `definition`, so its options are set."""
     pb = queues_pb2
     if keeps_pause and not queue.get("paused") and has.get("paused"):  # The member keeps a pause that is not named.
         has = {**has, "paused": False}
-    if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
+    if has.get("dead_letters") and not queue.get("dead_letters"):
         raise InvalidDefinitions(
             f"queue {name}: dead_letters cannot change to false; make another queue, or delete this one first"
-            if has.get("dead_letters")
-            else f"queue {name}: dead_letters cannot change until all members run release 0.8.0 or later"
         )
     yield from _plan_access_lists(name, has, queue)  # before a new routing key brings messages
     changes = [*_plan_limits(name, has, queue), *_plan_non_limit_options(name, has, queue)]
@@ -243,17 +238,12 @@ def _format_option_sources(definition: QueueDefinition, options: set[str]) -> di
 
 def _plan_limits(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({named: str(each[key]) for key, named in LIMIT_NAMES.items() if each.get(key)} for each in (has, queue))
-    differences, options = format_differences(old, new), QueueOptions.from_keys(queue)
-    if differences and options.has_zero_length_limit:  # UpdateQueue would take the 0 for the default.
-        yield Change(
-            f"limits of queue {name}",
-            "Queues.ConfigureQueue",
-            build_zero_max_messages_request(name, options),
-            differences,
-        )
-    elif differences:
-        update = queues_pb2.UpdateQueueRequest(name=name, limits=_build_limits(queue))
-        yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
+    if differences := format_differences(old, new):
+        options: Definition = {named: queue.get(key) or 0 for key, named in LIMIT_NAMES.items()}
+        if QueueOptions.from_keys(queue).has_zero_length_limit:  # It is valid only in this combination.
+            options["limits_exclude_unacked"] = True
+        request = queues_pb2.ConfigureQueueRequest(name=name, options=options)
+        yield Change(f"limits of queue {name}", "Queues.ConfigureQueue", request, differences)
 
 
 def _plan_non_limit_options(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
@@ -285,7 +275,3 @@ def _format_access_entries(entries: list[str]) -> str:
     if not entries:
         return "unrestricted"
     return "nobody" if entries == [NOBODY] else format_names(entries)
-
-
-def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:
-    return queues_pb2.QueueLimits(**QueueOptions.from_keys(queue).to_limits())

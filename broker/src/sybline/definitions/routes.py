@@ -45,7 +45,7 @@ async def _export(dispatch: Dispatch, request: Request) -> Response:
         content, warnings = await export_definitions(call, password_hashes=password_hashes)
     except InvalidDefinitions as error:
         raise call_error("PERMISSION_DENIED", "{}", TrustedText(error), reason="FORBIDDEN") from error
-    # The body must stay a file that every release can apply.
+    # The body must stay a file that can be applied, so the warnings go into a header.
     return JSONResponse(content, headers={"sybline-warning": ". ".join(warnings)} if warnings else None)
 
 

@@ -1,8 +1,8 @@
-"""Handles the old and new name of each queue limit, such as `deliveries` (before release 0.4.0) and `max_attempts`.
+"""The two names of each queue limit, such as `deliveries` in memory and `max_attempts` in an export. Files use either.
 
-A JSON export has each limit under both names, and a script may edit only one. To detect which, the export records the
-original values in `exported_limits`; the value that differs from the original wins. The cluster's value cannot serve as
-the original: once the edit is applied, the unedited value would differ, and a second apply would revert the edit.
+A JSON file that release 0.11.0 exported has each limit under both names, and a user may have edited only one. Its
+`exported_limits` has the original values; the value that differs from the original wins. The cluster's value cannot
+serve as the original: once the edit is applied, the unedited value would differ, and a second apply would revert it.
 """
 
 import re

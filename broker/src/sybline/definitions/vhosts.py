@@ -2,14 +2,13 @@
 
 import json
 from collections.abc import Iterator
+from typing import Final
 
 from sybline import limits
 from sybline.definitions.model import (
     CONSUMERS,
     DECLARER,
-    DEFINITIONS_SINCE,
     POLICY_SECTIONS,
-    VHOSTS_SINCE,
     Change,
     Definition,
     Definitions,
@@ -24,12 +23,14 @@ from sybline.state_machine.patterns.version4 import is_valid_only_in_version_4
 from sybline.state_machine.vhosts.policies import CompiledPolicy, compile_policy
 from sybline.v1 import vhosts_pb2 as pb
 
+_FIRST_SYNTAX: Final = 4  # A stored policy keeps the pattern syntax of the state version in which it was set.
+
 
 def check_vhosts(current: Definitions, wanted: Definitions) -> None:
     """Check the entries of `vhosts` against a cluster.
 
     Raises:
-        InvalidDefinitions: the members are too old for virtual hosts, or the file describes the default one twice.
+        InvalidDefinitions: the file describes the default one twice.
     """
     default = wanted.vhosts.get(current.default_vhost)
     if default is not None and default.sections:
@@ -131,7 +132,9 @@ def compile_stored_policy(policy: pb.Policy) -> CompiledPolicy:
         definition=policy.definition,
         is_operator=policy.operator,
     )
-    return compile_policy(stored, VHOSTS_SINCE if is_valid_only_in_version_4(policy.pattern) else DEFINITIONS_SINCE)
+    return (
+        compile_policy(stored, _FIRST_SYNTAX) if is_valid_only_in_version_4(policy.pattern) else compile_policy(stored)
+    )
 
 
 def flatten_policy(policy: Definition) -> dict[str, str]:

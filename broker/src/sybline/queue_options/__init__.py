@@ -2,7 +2,7 @@
 
 `FIELDS` is the table from which the API, the client, the command line, definitions, the audit log, the console, the
 operator and the reference docs take names, ranges and descriptions. It consists of `LIMITS` (max messages, bytes and
-attempts) and `FEATURE_FIELDS` (all options added after release 0.2.0, stored as a `QueueFeatures`).
+attempts) and `FEATURE_FIELDS` (all other options, stored as a `QueueFeatures`).
 
 The command line imports this package at every start, so it must not import protobuf.
 """

@@ -29,7 +29,7 @@ _NOT_UNIQUE: Final = "a stream has no unique jobs, because it keeps every messag
 def normalize_deduplication(arguments: Mapping[str, Any]) -> Mapping[str, Any]:
     """Replace the texts "true" and "false" of the plugin's queue argument with booleans.
 
-    This happens before the arguments are stored, so that members of every release read them alike.
+    This happens before the arguments are stored, so that all members read them alike.
     """
     given = arguments.get(DEDUPLICATION)
     if isinstance(given, str) and given.lower() in ("true", "false"):

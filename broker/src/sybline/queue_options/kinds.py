@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from sybline import limits
 from sybline.queue_options.rates import RATE_PREFIXES, parse_rate
@@ -46,8 +46,8 @@ class QueueField(ABC):
 
     @property
     def flags(self) -> tuple[str, ...]:
-        """The command-line flag, followed by its aliases."""
-        return (_flag(self.name_without_unit),)
+        """The command-line flag."""
+        return ("--" + self.name_without_unit.replace("_", "-"),)
 
     @property
     def help(self) -> str:
@@ -78,17 +78,6 @@ class QueueField(ABC):
         return str(value)
 
 
-class Widening(NamedTuple):
-    """A later state version from which an option allows more values than it first did."""
-
-    since: int
-    earlier: range
-
-
-def _flag(name: str) -> str:
-    return "--" + name.replace("_", "-")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Number(QueueField):
     """An integer option."""
@@ -98,7 +87,6 @@ class Number(QueueField):
     maximum: int
     zero: str = ""  # what 0 means, if it is special
     is_size: bool = False  # as text, it may have a unit such as GiB
-    widened: Widening | None = None
 
     @property
     def help(self) -> str:
@@ -119,15 +107,11 @@ class Number(QueueField):
 class Limit(Number):
     """Max messages, bytes or attempts. A cluster setting gives the default, and 0 means no limit."""
 
-    key: str  # in the proto message QueueLimits, in exports and in the setting; also an alias of flag and name
+    key: str  # in the proto message QueueLimits and in the stored setting; a definitions file may use it too
     stored: str  # the attribute of commands and of QueueStats
     stored_no_limit: int = 0
     unit: Literal["messages", "bytes", "attempts"]
     is_optional_in_proto: bool = False  # QueueLimits expresses "no limit" by leaving it out, and rejects 0
-
-    @property
-    def flags(self) -> tuple[str, ...]:
-        return _flag(self.name), _flag(self.key)
 
     @property
     def setting(self) -> str:

@@ -15,7 +15,6 @@ from sybline.queue_options.kinds import (
     OneOf,
     QueueField,
     RateLimit,
-    Widening,
     expand_rate_limit_text,
 )
 from sybline.queue_options.rates import RATE_OPTIONS
@@ -36,7 +35,6 @@ class QueueOptions:
     max_messages: int | None = _option(
         Limit(
             since=1,
-            widened=Widening(since=4, earlier=range(1, 1 << 63)),
             key="messages",
             stored="size",
             unit="messages",
@@ -109,7 +107,6 @@ class QueueOptions:
     max_priority: int | None = _option(
         Number(
             since=3,
-            widened=Widening(since=4, earlier=range(32)),
             maximum=limits.QUEUE_PRIORITY_MAX,
             zero="no priorities",
             is_fixed=True,
@@ -396,10 +393,7 @@ class QueueOptions:
         return {each.name: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
 
     def non_limit_options(self) -> dict[str, Any]:
-        """Return the specified options other than max_messages, max_bytes and max_attempts, by name.
-
-        Release 0.2.0 supports only those three limits.
-        """
+        """Return the specified options other than max_messages, max_bytes and max_attempts, by name."""
         return {each.name: value for each in FEATURE_FIELDS if (value := getattr(self, each.name)) is not None}
 
     def non_default_non_limit_options(self) -> dict[str, Any]:
@@ -462,10 +456,7 @@ class QueueOptions:
         return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
     def to_keys(self) -> dict[str, Any]:
-        """Return the options as an entry of a definitions file.
-
-        Non-limit options at their default are omitted, so that release 0.2.0 can read the entry.
-        """
+        """Return the options as an entry of a definitions file, without the non-limit options at their default."""
         by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
         return by_key | self.non_default_non_limit_options()
 
@@ -485,8 +476,8 @@ class QueueOptions:
 
     @classmethod
     def from_queue(cls, queue: Any) -> "QueueOptions":
-        """Return all options of the proto message Queue. Members of release 0.2.0 send only its limits."""
-        return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).completed()
+        """Return all options of the proto message Queue."""
+        return cls.from_proto(queue.options).completed()
 
     @classmethod
     def effective_of(cls, queue: Any) -> "QueueOptions":
@@ -498,16 +489,6 @@ class QueueOptions:
     def to_limits(self) -> dict[str, Any]:
         """Return the fields of the proto message QueueLimits."""
         return {each.key: value for each in LIMITS if (value := getattr(self, each.name))}
-
-    def to_request(self, defaults: "QueueOptions | None" = None) -> dict[str, Any]:
-        """Return the `options` and `limits` fields of a CreateQueueRequest, which supports only limit options.
-
-        Members of release 0.2.0 read only `limits`, which must set all limits or none. Unspecified ones are filled in
-        from `defaults`, or else are unlimited.
-        """
-        if not (specified := self.specified()):
-            return {}
-        return {"options": specified, "limits": self.with_defaults(defaults or self).to_limits()}
 
     # --- the log ---
     @classmethod
@@ -526,14 +507,6 @@ class QueueOptions:
     def to_stored(self) -> dict[str, Any]:
         """Return the limits as fields of a state machine command. All limits must be specified."""
         return {each.stored: getattr(self, each.name) or each.stored_no_limit for each in LIMITS}
-
-    # The names in release 0.5.0. They stay, because the Python client returns this class.
-    policy = non_limit_options
-    custom_policy = non_default_non_limit_options
-    from_policy = from_stored_non_limit_options
-    keeps_nothing = has_zero_length_limit
-    ends_with_consumers = is_exclusive_or_auto_delete
-    fit_backoff = with_max_retry_delay_raised
 
 
 class QueueKeywords(TypedDict, total=False):

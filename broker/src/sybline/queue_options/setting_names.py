@@ -1,7 +1,7 @@
 """The two names of the settings for queue limits.
 
-The documented name matches the queue option, such as `queues.max_attempts`. The Raft log and the API keep the name from
-release 0.2.0, `queues.deliveries`, which released members and clients expect. Users may write either.
+The documented name matches the queue option, such as `queues.max_attempts`. The Raft log and the API have the stored
+name, such as `queues.deliveries`. Users may write either.
 """
 
 from typing import Final

@@ -293,7 +293,6 @@ def apply_and_claim_object(topology: Topology, resource: Resource, outcome: Outc
     Raises:
         NotReady: it cannot be applied.
     """
-    topology.require_vhost_support()
     vhost, claim = topology.find_vhost(resource.vhost), resource.key
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
     applied = create_or_update_object(topology, vhost, resource)

@@ -8,6 +8,7 @@ from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
+from sybline.client.connections.floor import FLOOR, FLOOR_RELEASE
 from sybline.conventions.claims import BindingKey
 from sybline.definitions.model import Change, Definitions, definitions_from_responses
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
@@ -70,11 +71,13 @@ class Vhost:
         finally:
             self._recorded = None
 
-    def read_owners(self, *, has_claims: bool) -> None:
-        """Load the queues with their owners and, if `has_claims`, the ownership records of other objects."""
+    def read_queues(self) -> None:
+        """Load the queues with their owners."""
         self.queues = {each.name: each for each in self._list("Queues.ListQueues", queues_pb2).queues}
-        if has_claims:
-            self.claims = {each.name: each.owner for each in self._list("Vhosts.ListClaims", vhosts_pb2).claims}
+
+    def read_claims(self) -> None:
+        """Load the ownership records of the objects other than queues."""
+        self.claims = {each.name: each.owner for each in self._list("Vhosts.ListClaims", vhosts_pb2).claims}
 
     @cached_property
     def exchanges(self) -> dict[str, exchanges_pb2.Exchange]:
@@ -124,11 +127,16 @@ class Topology:
         """Read the cluster's topology from the broker.
 
         Raises:
-            NotReady: the cluster cannot be listed, or does not support owners.
+            NotReady: the cluster cannot be listed, or its state version is below the floor.
         """
         self.cluster = cluster
         self.broker = broker
         self._settings = broker.call("ListSettings", admin_pb2.ListSettingsRequest())
+        if self._settings.state_version < FLOOR:
+            text = f"every member must run Sybline {FLOOR_RELEASE} or newer, with state version {FLOOR}"
+            raise ClusterUnavailable(
+                Reason.MEMBERS_TOO_OLD, f"{text}; see status.stateVersionHeldBackBecause of the cluster"
+            )
         pb = accounts_pb2
         self.vhosts = {each.name: each for each in self._list_vhosts()}
         users = broker.list_all("Accounts.ListUsers", pb.ListUsersRequest(), pb.ListUsersResponse())
@@ -139,9 +147,7 @@ class Topology:
         self.listed_namespaces: Collection[tuple[str, str]] = ()  # The kinds and namespaces that were listed.
 
     def _list_vhosts(self) -> Iterator[Vhost]:
-        listed = [vhosts_pb2.Vhost(is_default=True)]
-        listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
-        for about in listed:
+        for about in self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts:
             if not about.is_default and not self.vhost_key(about.name):
                 # Members leave the name to this one, so its tenants must not be given the default one.
                 text = (
@@ -151,7 +157,8 @@ class Topology:
                 raise ClusterUnavailable(Reason.CONFLICT, text)
             vhost = Vhost(self.broker, "" if about.is_default else about.name, about)
             try:
-                vhost.read_owners(has_claims=True)
+                vhost.read_queues()
+                vhost.read_claims()
             except Rejected as error:
                 if error.reason is not Reason.VHOST_NOT_FOUND:
                     raise
@@ -162,19 +169,6 @@ class Topology:
         """Return the key in `vhosts` for a spec's vhost name: "" for the default one, otherwise the name."""
         return resolve_vhost(self.cluster, vhost)
 
-    def require_vhost_support(self) -> None:
-        """Raise NotReady unless the cluster's state version supports virtual hosts and ownership claims."""
-
-    def require_user_tag_support(self, tags: Collection[str]) -> None:
-        """Raise NotReady unless the cluster's state version supports these user tags."""
-        self.require_vhost_support()
-
-    def require_celery_grant_support(self) -> None:
-        """Raise NotReady unless roles can allow the queues of Celery's remote control."""
-
-    def require_rpc_grant_support(self) -> None:
-        """Raise NotReady unless roles can allow the queues of Celery's `rpc://` results."""
-
     def require_service_account_logins(self) -> None:
         """Raise NotReady unless pods can log in with their ServiceAccounts."""
         if not self.cluster["spec"].get("serviceAccounts", {}).get("enabled"):
@@ -184,7 +178,6 @@ class Topology:
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""
         if (found := self.vhosts.get(self.vhost_key(name))) is None:
-            self.require_vhost_support()
             raise NotReady(Reason.VHOST_NOT_FOUND, f"there is no virtual host {name!r}; declare it with a SyblineVhost")
         return found
 
@@ -208,7 +201,7 @@ class Topology:
     def read_contents(self, vhost: Vhost) -> Definitions:
         """Return the queues, exchanges and policies that a virtual host has now, with this reconcile's changes."""
         fresh = Vhost(self.broker, vhost.name, vhost.about)
-        fresh.read_owners(has_claims=False)
+        fresh.read_queues()
         return fresh.add_routes_and_policies(self.definitions(fresh))
 
     def definitions_of_queues(self, queues: Collection[queues_pb2.Queue]) -> Definitions:

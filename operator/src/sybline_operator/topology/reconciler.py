@@ -327,8 +327,7 @@ class _Reconcile:
         """Apply each virtual host's edits and deletions as one batch, and yield the edited resources.
 
         Deleting a policy or binding takes effect after a grace period of ORPHAN_DELAY_S. The batch waits up to that
-        long, so that the edits and the deletion are applied atomically. Before state version 6, a new edit of a
-        policy or a stream waits likewise for the rest of its sync, because a lowered retention has no grace period.
+        long, so that the edits and the deletion are applied atomically.
         """
         topology, progress, now_s = self._topology, self._round, self._index.clock()
         deleted = [*self._find_deletions(resources)]
@@ -354,8 +353,6 @@ class _Reconcile:
         for name, own in by_vhost.items():
             if progress.deferred_since_s.get(name, -math.inf) + limits.ORPHAN_DELAY_S > self._began_s:
                 continue
-            if not any(each.vhost == name for each in waiting):
-                progress.deferred_since_s.pop(name, None)
             self._may_act()
             began_s, gone = (
                 self._index.clock(),

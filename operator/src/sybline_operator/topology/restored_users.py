@@ -1,8 +1,8 @@
 """Disables users restored from a backup until their SyblineUser is applied, so that revoked logins stay revoked.
 
-Since state version 4 the restore itself disables them (M-6); this module covers older releases and quorum recovery. A
-restored user is recognised by the old cluster's UID in its ownership record in the broker. That UID stays until the
-SyblineUser is applied, so the operator finds the user again after a crash.
+A restore normally disables them itself (M-6), but a quorum recovery does not. A restored user is recognised by the old
+cluster's UID in its ownership record in the broker. That UID stays until the SyblineUser is applied, so the operator
+finds the user again after a crash.
 """
 
 import json

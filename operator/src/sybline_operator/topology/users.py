@@ -60,12 +60,6 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
     if spec.service_account_name:
         topology.require_service_account_logins()
-    if spec.celery:
-        topology.require_celery_grant_support()
-    if "rpc" in spec.celery_extras:
-        topology.require_rpc_grant_support()
-    if spec.tags:
-        topology.require_user_tag_support(spec.tags)
     owner = topology.users.get(resource.target, pb.User()).owner.name
     topology.check_owner(resource, owner)
     if not resource.manages(owner):

@@ -13,7 +13,8 @@ from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.passwords import DIGEST_BYTES, PEPPER_CHECK_BYTES, SALT_BYTES
 from sybline.cli.main import main
 from sybline.cli.member_client import MemberClient
-from sybline.state_machine.commands import PasswordHash
+from sybline.state_machine import versions
+from sybline.state_machine.commands import ConfigureQueue, PasswordHash
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.client import logged_in
@@ -75,7 +76,7 @@ async def test_users_keep_their_passwords_with_an_export_that_has_their_hashes(
     await typed(f"definitions apply {file}")
     assert "hash" not in (await typed("definitions export"))[1]
     file.write_text((await typed("definitions export --password-hashes"))[1])
-    await typed("users remove shop --yes")
+    await typed("users delete shop --yes")
     status, changes = await typed(f"definitions apply {file}")
     assert (status, "create user shop" in changes) == (0, True)
     await (await logged_in(api.address, "shop", "secret")).close()
@@ -136,17 +137,22 @@ async def test_partly_invalid_definitions_file_changes_nothing(typed: Typed, fil
 
 
 async def test_file_with_a_change_unsupported_by_some_members_changes_nothing(
-    api: Api, typed: Typed, file: Path
+    api: Api, typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await typed("queues create orders")
     file.write_text("{users: {shop: {password_file: shop.txt}}, queues: {orders: {messages: 5}}}")
     state = api.log.machine._state
-    state.version = 1  # as while the members of a cluster are upgraded
+    state.version = versions.FLOOR  # as while the members of a cluster are upgraded
+    monkeypatch.setattr(
+        versions,
+        "required_state_version",
+        lambda command: versions.KNOWN if isinstance(command, ConfigureQueue) else versions.FLOOR,
+    )
     status, said = await typed(f"definitions apply {file}")
     assert (status, api.log.machine.credential("shop")) == (2, None)
     assert "limits of queue orders: this call needs all members to be upgraded" in said
     assert "`sybline members list` shows which members" in said
-    state.version = 3
+    state.version = versions.KNOWN
     assert (await typed(f"definitions apply {file}"))[0] == 0
 
 
@@ -317,8 +323,22 @@ async def test_dead_letter_queue_inherits_the_consumer_access_list_only_at_creat
     await typed(f"definitions apply {file}")
     assert api.log.machine.access_list("pay-dlq") == ((), ("ann",))
     await typed("queues allow pay-dlq --consume bob")
-    await typed("queues set-limits pay-dlq --messages 7")
+    await typed("queues update pay-dlq --max-messages 7")
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
+
+
+async def test_limits_of_a_dead_letter_queue_are_set_and_removed(api: Api, typed: Typed, file: Path) -> None:
+    for entry, limits in (
+        ("{max_messages: 7, max_bytes: 70}", (7, 70)),
+        ("{max_messages: 0, limits_exclude_unacked: true, overflow: drop_oldest}", (0, 0)),
+        ("{max_messages: , max_bytes: 80}", (5, 80)),
+        ("{}", (5, 0)),
+    ):
+        file.write_text(f"queues: {{pay: {{max_messages: 5, dead_letters: true}}, pay-dlq: {entry}}}")
+        status, said = await typed(f"definitions apply {file}")
+        letters = api.log.machine.queue("pay-dlq")
+        assert (status, (letters.size, letters.max_bytes)) == (0, limits), said
+        assert await typed(f"definitions diff {file}") == (0, "nothing to change")
 
 
 @pytest.mark.parametrize("entries", ["[]", ""])

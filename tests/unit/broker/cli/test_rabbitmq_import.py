@@ -57,24 +57,11 @@ async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
     assert await typed("definitions export") == before
 
 
-async def test_import_json_output_names_the_only_non_empty_vhost_as_in_release_0_3(
-    typed: Typed, tmp_path: Path
-) -> None:
+async def test_the_only_virtual_host_with_queues_keeps_its_name(typed: Typed, tmp_path: Path) -> None:
     export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
     (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
-    assert json.loads((await typed(f"definitions import {file} --dry-run --output json"))[1])["vhost"] == "shop"
-
-
-@pytest.mark.parametrize(
-    ("flag", "changes"),
-    [("", ["create queue q"]), ("--all-vhosts", ["create vhost shop", "vhost shop: create queue q"])],
-)
-async def test_sole_non_empty_vhost_is_imported_into_the_default_vhost_unless_all_vhosts_is_set(
-    typed, tmp_path, flag, changes
-):
-    export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
-    (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
-    assert json.loads((await typed(f"definitions import {file} {flag} --output json"))[1])["changes"] == changes
+    result = json.loads((await typed(f"definitions import {file} --output json"))[1])
+    assert (result["vhost"], result["changes"]) == ("shop", ["create vhost shop", "vhost shop: create queue q"])
     assert (await typed(f"definitions diff {file}"))[0] == 0
 
 

@@ -30,15 +30,6 @@ def test_there_is_no_rate_before_the_second_sample() -> None:
     assert history.build_row(orders)["in"] is None, "nor after a long pause"
 
 
-def test_queue_shows_as_rejecting_for_five_minutes_after_its_rejection_counter_rises() -> None:
-    history, seen = History(), []
-    for now_s, rejected in ((0.0, 7), (2.0, 7), (4.0, 9), (300.0, 9), (310.0, 9)):
-        orders = pb.Queue(name="orders", totals=pb.QueueTotals(refused={"queue_full": rejected}))
-        history.record_samples([orders], now_s)
-        seen.append(history.build_row(orders)["trouble"])
-    assert seen == ["", "", "rejecting", "rejecting", ""]
-
-
 def test_history_is_per_virtual_host_and_expires_when_unused() -> None:
     histories = Histories()
     first = histories.for_vhost("eu", 0.0)

@@ -74,7 +74,7 @@ def test_problem_description_names_the_limit_that_was_reached() -> None:
 def test_queue_is_reported_as_growing_only_if_its_backlog_rose_enough_and_inflow_exceeds_outflow(
     before: int, rate_out: int, is_growing: bool
 ) -> None:
-    found = find_queue_problems(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out, has_rejected=False))
+    found = find_queue_problems(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out))
     assert [each.kind for each in found] == (["growing"] if is_growing else [])
 
 

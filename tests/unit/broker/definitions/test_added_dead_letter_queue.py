@@ -2,23 +2,16 @@
 
 import pytest
 
-from sybline.definitions.model import Definitions, InvalidDefinitions
+from sybline.definitions.model import Definitions
 from sybline.definitions.queues import plan_queues
-from sybline.state_machine import versions
 
 QUEUE = {"routing_keys": ["q"], "messages": 5, "bytes": 0, "deliveries": 3}
 
 
 @pytest.mark.parametrize("of_worker", [{}, {"q-dlq": {"routing_keys": [], "messages": 9, "bytes": 0}}])
 def test_plan_adds_it_to_the_queue_and_sets_its_limit(of_worker):
-    current = Definitions({"q": QUEUE}, {}, {}, {}, state_version=versions.KNOWN, job_dead_letters=of_worker)
+    current = Definitions({"q": QUEUE}, {}, {}, {}, job_dead_letters=of_worker)
     wanted = Definitions({"q": QUEUE | {"dead_letters": True}, "q-dlq": {"messages": 7}}, {}, {}, {})
     first, *_, last = (each.request for each in plan_queues(current, wanted))
     assert (first.name, first.dead_letters) == ("q", True)
-    assert (last.name, last.limits.messages) == ("q-dlq", 7)
-
-
-def test_plan_is_rejected_before_state_version_8():
-    current = Definitions({"q": QUEUE}, {}, {}, {}, state_version=7)
-    with pytest.raises(InvalidDefinitions, match=r"until all members run release 0\.8\.0"):
-        list(plan_queues(current, Definitions({"q": QUEUE | {"dead_letters": True}}, {}, {}, {})))
+    assert (last.name, last.options.max_messages) == ("q-dlq", 7)

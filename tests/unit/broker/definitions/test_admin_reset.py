@@ -13,7 +13,6 @@ from structlog.testing import capture_logs
 from sybline.cli.main import main
 from sybline.definitions.admin_reset import AdminReset
 from sybline.errors import SyblineError
-from sybline.state_machine import versions
 from sybline.state_machine.commands import AssignRole, CreateRole, CreateUser, DeleteRole, Permission
 from sybline.state_machine.replies import Done
 from tests.support.api_server import Api, serving_api
@@ -39,9 +38,8 @@ async def may_log_in(api: Api, user: str, password: str) -> None:
     await (await logged_in(api.address, user, password)).close()
 
 
-@pytest.mark.parametrize("version", [5, versions.KNOWN])
-async def test_reset_changes_only_the_administrator_and_is_audited(tmp_path: Path, version: int) -> None:
-    async with serving_api(version=version) as api:
+async def test_reset_changes_only_the_administrator_and_is_audited(tmp_path: Path) -> None:
+    async with serving_api() as api:
         await api.add_user("clerk")
         async with api.client("clerk"):
             with capture_logs() as lines:

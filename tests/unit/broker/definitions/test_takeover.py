@@ -1,4 +1,4 @@
-"""What a member does with its definitions file while it leads, follows, or waits for members of an earlier release."""
+"""What a member does with its definitions file while it leads or follows."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -72,9 +72,3 @@ async def test_member_applies_its_definitions_file_exactly_once_after_becoming_l
     await wait_for(lambda: len(looks) > before + 5, what="it has looked again")
     assert api.log.machine.vhost(0).queue_names("") == [], "what an administrator changes stays"
     following.cancel()
-
-
-async def test_definitions_file_is_reported_as_not_applied_while_members_run_release_0_1(
-    api: Api, file: DefinitionsFile
-) -> None:
-    assert "`sybline members list` names them" in build(api, file, StateMachine()).problem

@@ -30,6 +30,11 @@ from tests.unit.broker.management.management_site import serving_management
 POLICY = {"put_policy": {"policy": {"name": "p", "pattern": "q", "definition": '{"max-length": 1}'}}}
 
 
+@pytest.fixture
+def in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    set_condition("too many changes", monkeypatch)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("condition", CONDITIONS)
 @pytest.mark.parametrize("way", ["file", "import", "http"])
@@ -40,7 +45,8 @@ async def test_apply_loses_no_message_that_both_old_and_new_definitions_would_ke
     monkeypatch.setattr("sybline.state_machine.vhosts.change_batches.CHANGES_PER_SLICE", 1 + seed % 5)
     rng = random.Random(seed)
     old, new = random_state(rng), random_state(rng)
-    async with cluster(set_condition(condition, monkeypatch)) as api:
+    set_condition(condition, monkeypatch)
+    async with cluster() as api:
         tick_while_policies_are_pending(api)
         client = log_in(api, "mover")
         await apply(client, json.dumps(old))
@@ -132,10 +138,11 @@ async def test_batch_that_exceeds_a_limit_only_in_total_changes_nothing(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sorted({*SEEDS, 176, 182}))  # These two widen a queue that expires.
+@pytest.mark.usefixtures("in_steps")
 async def test_file_applied_again_after_an_interruption_loses_nothing_that_both_old_and_new_keep(seed: int) -> None:
     rng = random.Random(seed)
     old, new = json.dumps(random_state(rng)), json.dumps(random_state(rng))
-    async with cluster(5) as api:
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), old)
         calls = (await plan_changes(client.call, read(new), delete=False)).calls
         with checking_every_step(api):
@@ -148,6 +155,7 @@ async def test_file_applied_again_after_an_interruption_loses_nothing_that_both_
 
 @pytest.mark.parametrize("kind", ["direct", "topic", "fanout", "headers"])
 @pytest.mark.parametrize("direction", [1, -1])
+@pytest.mark.usefixtures("in_steps")
 async def test_both_queues_get_every_message_while_bindings_replace_an_alternate_or_the_reverse(
     kind: str, direction: int
 ) -> None:
@@ -159,13 +167,14 @@ async def test_both_queues_get_every_message_while_bindings_replace_an_alternate
         """
         for own in ("[]", both)[::direction]
     )
-    async with cluster(5) as api:
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), old)
         with checking_every_step(api):
             await apply(client, new)
         assert await apply(client, new) == []
 
 
+@pytest.mark.usefixtures("in_steps")
 async def test_file_without_a_safe_order_is_rejected_before_any_change() -> None:
     def file(first: str, second: str) -> str:  # No temporary policy can outrank these.
         return f"""
@@ -176,14 +185,15 @@ async def test_file_without_a_safe_order_is_rejected_before_any_change() -> None
               r: {{pattern: ., priority: 2147483647, definition: {{max-age: 1s}}}}
         """
 
-    async with cluster(5) as api:
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), file("a", "b"))
         with pytest.raises(InvalidDefinitions, match=r"replace policy p and replace policy q: .* nothing was changed"):
             await apply(client, file("b", "a"))
 
 
 async def test_policy_call_is_repeated_until_all_queues_follow_the_policy(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with cluster(set_condition("slow matching", monkeypatch)) as api:
+    set_condition("slow matching", monkeypatch)
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), "queues: {q0: {}, q1: {}, q2: {}, q3: {}}")
         monkeypatch.setattr("sybline.service.call.Call.wait_s", lambda _: 0)
 
@@ -216,7 +226,8 @@ async def test_bindings_and_policy_for_hundreds_of_queues_are_applied_atomically
 
 
 @pytest.mark.slow
-async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_retention_at_state_version_5() -> None:
+@pytest.mark.usefixtures("in_steps")
+async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_retention() -> None:
     def file(*patterns: str) -> str:
         names = (f"{prefix}{number:0200}" for prefix in "ab" for number in range(170))
         policies = {
@@ -227,7 +238,7 @@ async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_r
             {"queues": {name: {"type": "stream", "retention_ms": 1000} for name in names}, "policies": policies}
         )
 
-    async with cluster(5) as api:
+    async with cluster() as api:
         tick_while_policies_are_pending(api)
         await apply(client := log_in(api, "mover"), file("^a", "^b"))
         seen: set[int] = set()
@@ -237,6 +248,7 @@ async def test_policies_that_swap_hundreds_of_long_named_streams_never_lower_a_r
 
 
 @pytest.mark.parametrize(("by_policy", "prefixes"), [(False, {"bank", "shop"}), (True, {"new"})])
+@pytest.mark.usefixtures("in_steps")
 async def test_temporary_exchange_is_internal_and_carries_no_messages_under_the_prefix_of_another_tenant(
     by_policy: bool, prefixes: set[str]
 ) -> None:
@@ -251,7 +263,7 @@ async def test_temporary_exchange_is_internal_and_carries_no_messages_under_the_
             {"queues": {"q": {}}, "exchanges": {"old": plain, "new": plain} | exchanges, "policies": policies}
         )
 
-    async with cluster(5) as api:
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), file("old"))
         calls = (await plan_changes(client.call, read(file("new")), delete=False)).calls
     created: list[Any] = [each.request for each in calls if each.method == "Exchanges.CreateExchange"]
@@ -260,6 +272,7 @@ async def test_temporary_exchange_is_internal_and_carries_no_messages_under_the_
 
 
 @pytest.mark.parametrize("direction", [1, -1])
+@pytest.mark.usefixtures("in_steps")
 async def test_queue_does_not_expire_with_messages_that_its_length_limit_would_have_forwarded(direction: int) -> None:
     old, new = (
         f"""
@@ -271,7 +284,7 @@ async def test_queue_does_not_expire_with_messages_that_its_length_limit_would_h
         """
         for length, expires_ms in ((100, 900_000), (1, 1_000))[::direction]
     )
-    async with cluster(5) as api:
+    async with cluster() as api:
         await apply(client := log_in(api, "mover"), old)
         with checking_every_step(api):
             await apply(client, new)

@@ -1,6 +1,5 @@
 """Definitions with virtual hosts, policies, tags and routing by headers."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -8,13 +7,11 @@ import yaml
 
 from sybline import limits
 from sybline.cli.output import CommandResult, format_result
-from sybline.definitions.changes import diff_definitions
 from sybline.definitions.in_process_client import InProcessClient
-from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.model import Definitions, InvalidDefinitions
 from sybline.definitions.planning import export_definitions
 from sybline.v1 import exchanges_pb2, mq_pb2, queues_pb2, vhosts_pb2
-from tests.support.definitions import apply, cluster, log_in, outlive, read
-from tests.support.rabbitmq_exports import EARLIER
+from tests.support.definitions import apply, cluster, log_in, outlive
 
 FILE = """
 queues: {orders: {max_messages: no limit}}
@@ -174,19 +171,8 @@ async def test_an_invalid_file_is_rejected_with_its_cause(text: str, error: str)
         assert len(api.log.machine.vhost_names()) == 1
 
 
-def test_older_members_reject_virtual_hosts() -> None:
-    with pytest.raises(InvalidDefinitions, match="earlier version"):
-        diff_definitions(EARLIER, read("vhosts: {a: {}}"), delete=False, caller="")
-
-
-@pytest.mark.parametrize(
-    ("version", "spelled"),
-    [
-        (2, {"messages": limits.QUEUE_NUMBER_MAX, "deliveries": 3}),
-        (3, {"messages": limits.QUEUE_NUMBER_MAX, "deliveries": 3}),
-        (4, {"max_messages": "no limit", "max_attempts": 3}),
-    ],
-)
-def test_export_uses_the_old_queue_limit_key_names_below_state_version_4(version: int, spelled: dict[str, Any]) -> None:
+def test_export_has_only_the_documented_names_of_limits() -> None:
     queue = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 3}
-    assert replace(EARLIER, queues={"q": queue}, state_version=version).as_content("both")["queues"] == {"q": spelled}
+    exported = Definitions({"q": queue}, {}, {}, {"queues.messages": "7"}).as_content()
+    assert exported["queues"] == {"q": {"max_messages": "no limit", "max_attempts": 3}}
+    assert exported["settings"] == {"queues.max_messages": 7}

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator
 import pytest
 
 from sybline.client.connections.access import Access
-from sybline.state_machine import versions
 from sybline_operator.topology.brokers import Brokers
 from tests.support.api_server import serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
@@ -14,13 +13,8 @@ from tests.unit.operator.topology_world import World
 
 
 @pytest.fixture
-def state_version() -> int:
-    return versions.KNOWN
-
-
-@pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch, state_version: int) -> AsyncIterator[World]:
-    async with serving_api(version=state_version) as api:
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
+    async with serving_api() as api:
         access = Access((api.address,), ADMIN, ADMIN_PASSWORD)
         monkeypatch.setattr(Brokers, "_read_access", lambda *_, **__: access)
         world = World(api)

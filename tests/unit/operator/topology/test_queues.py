@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from sybline.state_machine import versions
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.v1 import queues_pb2
@@ -145,10 +146,10 @@ async def test_unreachable_outdated_or_missing_cluster_is_reported_in_the_queue_
         patched.setattr(Brokers, "_read_access", fail)
         assert await world.settle() == limits.TOPOLOGY_RETRY_S
         assert (world.reason(path), "backlog" in world.status(path)) == ("ClusterUnreachable", False)
-    world.machine._state.version = 2
+    world.machine._state.version = versions.FLOOR - 1
     await world.settle()
     assert world.reason(path) == "MembersTooOld"
-    world.machine._state.version = 3
+    world.machine._state.version = versions.FLOOR
     await world.settle()
     assert (world.reason(path), world.events()) == ("Applied", [])
     del world.kube.objects[CLUSTER]

@@ -7,7 +7,6 @@ import pytest
 
 from sybline.definitions.batches import is_batchable
 from sybline.errors import MembersTooOld
-from sybline.state_machine.versions import required_state_version
 from sybline_operator.topology.brokers import Broker, unreachable
 from tests.support.transitions import (
     CONDITIONS,
@@ -19,10 +18,12 @@ from tests.support.transitions import (
 )
 from tests.unit.operator.topology_world import World
 
+in_steps = pytest.mark.parametrize("condition", ["too many changes"], indirect=True)
 
-@pytest.fixture(params=CONDITIONS)
-def state_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    return set_condition(request.param, monkeypatch)
+
+@pytest.fixture(params=CONDITIONS, autouse=True)
+def condition(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    set_condition(request.param, monkeypatch)
 
 
 def declare(world: World, state: dict[str, Any]) -> set[str]:
@@ -65,7 +66,7 @@ async def test_no_intermediate_step_of_a_topology_change_drops_messages_that_bot
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+@in_steps
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_interrupted_repair_of_drift_loses_nothing_that_both_old_and_new_keep(
     world: World, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -95,30 +96,14 @@ async def test_interrupted_repair_of_drift_loses_nothing_that_both_old_and_new_k
     assert "transition" not in repr([*vhost.policies.rows, *vhost.exchanges.named, *vhost.exchanges.bindings.items()])
 
 
-@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
-async def test_policy_edit_waits_three_seconds_for_the_rest_of_its_sync_while_retention_has_no_grace_period(
-    world: World,
-) -> None:
-    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
-    world.queue("s", name="s", type="stream")
-    await world.settle()
-    with checking_every_step(world.api):
-        default = world.policy("default", definition={"max-age": "1s"})
-        assert await world.reconcile_once() == 3
-        world.policy("exemption", definition={"max-age": "1Y"}, priority=1)
-        world.now_s += 3
-        await world.reconcile_once()
-    assert world.reason(default) == "Applied"
-
-
-@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+@in_steps
 async def test_edit_that_needs_a_later_state_version_is_reported_and_blocks_no_other_edit(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     propose = world.api.log.propose
 
     async def propose_if_supported(command: Any, *, deadline_s: float) -> Any:
-        if required_state_version(command) > 5:
+        if "paused=True" in repr(command):
             raise MembersTooOld("the state version is held")
         return await propose(command, deadline_s=deadline_s)
 
@@ -132,7 +117,7 @@ async def test_edit_that_needs_a_later_state_version_is_reported_and_blocks_no_o
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+@in_steps
 async def test_edits_without_a_safe_order_block_only_the_edits_that_depend_on_them(world: World) -> None:
     def put_policies(*patterns: str) -> list[str]:  # No temporary policy can outrank these.
         return [
@@ -158,7 +143,7 @@ async def test_edits_without_a_safe_order_block_only_the_edits_that_depend_on_th
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("state_version", ["state version 5"], indirect=True)
+@in_steps
 async def test_rejected_temporary_policy_leaves_no_exchange_and_blocks_no_unrelated_edit(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -184,7 +184,7 @@ async def test_deletion_policy_of_a_user_applies_after_operator_downtime(
     assert (USER in world.machine.user_names(), world.machine.user_owner(USER)) == (stays, None)
 
 
-@pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
+@pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "recovery"])
 async def test_backup_restore_does_not_reenable_revoked_credentials(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
         return bool(world.machine.vhost(0).may(f"shop.{name}", AccessQuery(Action.SUBMIT_MESSAGE, "shop.orders")))
@@ -281,11 +281,3 @@ async def test_a_namespace_with_a_prefix_cannot_have_the_grant_for_celery(world:
     await world.settle()
     assert "spec.celery needs an empty prefix" in world.status(path)["conditions"][0]["message"]
     assert world.machine.credential(USER) is None
-
-
-async def test_grant_for_celery_waits_for_state_version_9(world: World) -> None:
-    world.machine._state.version = 8
-    world.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
-    path = world.user("app", celery=["shop.tasks"])
-    await world.settle()
-    assert world.reason(path) == "MembersTooOld"

@@ -10,7 +10,6 @@ from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 from sybline_operator import limits
 from sybline_operator.scaler.backlogs import BacklogReader
 from sybline_operator.scaler.errors import ScalerError
-from sybline_operator.topology import observed
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.waiting import wait_for
 from tests.unit.operator.topology_world import World
@@ -265,16 +264,6 @@ async def test_the_default_vhost_can_be_limited_and_is_never_deleted(world: Worl
     world.delete(path)
     await world.settle()
     assert ((await vhosts(world))["/"].limits.max_queues, world.events()[-1]) == (5, "VhostRetained")
-
-
-async def test_only_default_vhost_queues_are_applied_if_members_lack_vhost_support(
-    tenant: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(observed, "_VHOSTS_VERSION", tenant.machine.version + 1)
-    tenant.set_cluster(tenants=[*WHOLE, {"namespace": "shop", "prefix": "shop."}])
-    paths = tenant.queue("orders"), tenant.queue("eu", vhost=SHOP), tenant.exchange("events")
-    await tenant.settle()
-    assert list(map(tenant.reason, paths)) == ["Applied", "MembersTooOld", "MembersTooOld"]
 
 
 async def test_renaming_the_default_vhost_does_not_give_a_tenant_access_to_it(tenant: World) -> None:

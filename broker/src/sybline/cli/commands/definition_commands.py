@@ -89,7 +89,7 @@ async def import_rabbitmq_definitions(client: MemberClient, arguments: Namespace
     report = build_import_report(arguments.export, converted, arguments.traffic)
     vhosts = [name for name, queues in converted.queues.items() if queues] or [*converted.queues]
     data = {
-        "vhost": vhosts[0] or "/" if len(vhosts) == 1 else "/",  # Release 0.3.0 imports one, and scripts may read this.
+        "vhost": vhosts[0] or "/" if len(vhosts) == 1 else "/",  # The one that has the export's queues.
         "dry_run": arguments.dry_run,
         "changes": [change.text for change in changes],
         **report.as_data(),
@@ -145,12 +145,7 @@ async def _plan_import(
     client: MemberClient, arguments: Namespace, logins: UserImportOptions, *, is_dry_run: bool
 ) -> tuple[ChangePlan, Conversion]:
     try:
-        return await plan_import(
-            _build_caller(client, arguments),
-            arguments.export,
-            logins,
-            is_dry_run=is_dry_run,
-        )
+        return await plan_import(_build_caller(client, arguments), arguments.export, logins, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 

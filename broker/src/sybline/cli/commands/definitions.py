@@ -49,7 +49,7 @@ def add_to(commands: Any) -> None:
             help="delete the virtual hosts and queues (with their messages), exchanges, bindings, policies, roles and "
             "users that the file does not name, and reset such settings; a section that it leaves out is not touched",
         )
-        parser.set_defaults(prepare=_read_definitions_file, vhost=None, all_vhosts=False, export=None, repair=False)
+        parser.set_defaults(prepare=_read_definitions_file, vhost=None, all_vhosts=False, export=None)
         if name == "apply":
             add_confirmation(parser, "Apply the file with these deletions?")
         else:
@@ -88,16 +88,8 @@ def _add_vhost_options(parser: Any) -> None:
     text = "take only this virtual host of RabbitMQ; if the cluster lacks it, into the default one"
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--vhost", metavar="NAME", help=text)
-    text = "take all under their own names; this is the default, except for a file in which only one has queues"
+    text = "take all virtual hosts, as by default, and also the users that have no permissions"
     choice.add_argument("--all-vhosts", action="store_true", help=text)
-
-
-def _parse_export(where: str, raw: bytes, arguments: Any) -> Any:
-    from sybline.definitions.rabbitmq.export import read_export, read_export_with_legacy_selection
-
-    if arguments.vhost is not None or arguments.all_vhosts:
-        return read_export(where, raw, arguments.vhost)
-    return read_export_with_legacy_selection(where, raw)
 
 
 def _read_definitions_file(arguments: Any) -> None:
@@ -105,6 +97,7 @@ def _read_definitions_file(arguments: Any) -> None:
     from sybline.definitions.file import RabbitExportError, parse_text, read_password_file
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.planning import check_not_empty
+    from sybline.definitions.rabbitmq.export import read_export
 
     path: Path = arguments.file
     try:
@@ -114,7 +107,7 @@ def _read_definitions_file(arguments: Any) -> None:
         except RabbitExportError:
             if arguments.action != "diff" or arguments.delete:
                 raise
-            arguments.export = _parse_export(where, raw, arguments)
+            arguments.export = read_export(where, raw, arguments.vhost)
             return
         if arguments.vhost is not None or arguments.all_vhosts:
             flag = "--all-vhosts" if arguments.all_vhosts else "--vhost"
@@ -131,9 +124,10 @@ def _read_export(arguments: Any) -> None:
     """Read the export and the passwords before connecting to the cluster."""
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.rabbitmq.accounts import UserImportOptions, read_passwords
+    from sybline.definitions.rabbitmq.export import read_export
 
     try:
-        arguments.export = _parse_export(*_read_export_from_file_or_url(arguments), arguments)
+        arguments.export = read_export(*_read_export_from_file_or_url(arguments), arguments.vhost)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
         arguments.logins = UserImportOptions(passwords, with_guest=arguments.guest, with_all=arguments.all_vhosts)
     except InvalidDefinitions as error:
@@ -155,7 +149,7 @@ def _read_export_from_file_or_url(arguments: Any) -> tuple[str, bytes]:
     password = decode_password(str(file), read_password_file(file)) if file else os.environ.get(_PASSWORD_VARIABLE, "")
     api = ManagementApi(source, password=password, ca=arguments.rabbitmq_ca, timeout_s=arguments.timeout)
     raw = api.fetch_export()
-    arguments.all_vhosts = True  # No release has read from a URL with another default.
+    arguments.all_vhosts = True  # The whole broker is moved, so users without permissions come along too.
     arguments.traffic = api.fetch_queues_and_connections()
     return api.where, raw
 

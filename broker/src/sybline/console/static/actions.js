@@ -22,12 +22,12 @@ const limitFields = (valueOf) =>
     hint: field.help,
   }));
 
-/** Return the limits in a form as command-line flags. An empty field means no limit. */
-const limitFlags = (given) => LIMITS.map(({ key, flags, minimum }) => [flags[0], given[key] || (minimum ? "" : "0")]);
+/** Return `limits` of a form as command-line flags. An empty field means no limit. */
+const limitFlags = (given, limits = LIMITS) =>
+  limits.map(({ key, flags, minimum }) => [flags[0], given[key] || (minimum ? "" : "0")]);
 
-/** Return the limits in a form as the message QueueLimits, which leaves out those that do not apply. */
-const limitsOf = (given) =>
-  Object.fromEntries(LIMITS.filter(({ key }) => Number(given[key])).map(({ key }) => [key, given[key]]));
+/** Return `limits` of a form as the message QueueOptions. */
+const limitsOf = (given, limits = LIMITS) => Object.fromEntries(limits.map(({ key, name }) => [name, given[key] || "0"]));
 
 const isRetention = (field) => RETENTION.includes(field.name);
 
@@ -77,14 +77,8 @@ export async function createQueue() {
       ),
     async run(given) {
       const { name, dead_letters } = given;
-      const policy = policyOf(given);
-      if (Object.keys(policy).length) {
-        const limits = Object.fromEntries(LIMITS.map((field) => [field.name, given[field.key] || "0"]));
-        await call("Queues/DeclareQueue", { name, options: { ...limits, ...policy }, defaults, dead_letters });
-      } else {
-        // Release 0.2.0 has this method too.
-        await call("Queues/CreateQueue", { name, limits: limitsOf(given), defaults, dead_letters });
-      }
+      const options = { ...limitsOf(given), ...policyOf(given) };
+      await call("Queues/DefineQueue", { name, definition: { options, defaults }, dead_letters });
       return `${name} was created. Publish to the routing key ${name}.`;
     },
   });
@@ -117,19 +111,25 @@ export function actionsOf(name, state, done) {
         },
         done,
       }),
-    limits: () =>
+    limits() {
+      const { limits } = state();
+      // Only these are sent, because a default that is sent becomes explicit, and a policy could no longer raise it.
+      const changed = (given) => LIMITS.filter(({ key }) => Number(given[key]) !== Number(limits[key] ?? 0));
+      const request = (given) => ({ name, options: limitsOf(given, changed(given)) });
       ask({
         title: `Limits of ${name}`,
         text: `Existing messages are kept, even above a new limit.${describeOverride()}`,
-        fields: limitFields(({ key }) => state().limits[key]),
+        fields: limitFields(({ key }) => limits[key]),
         action: "Change",
-        shown: (given) => command("queues set-limits", name, ...limitFlags(given)),
-        preview: (given) => previewChange({ update_queue: { name, limits: limitsOf(given) } }),
+        shown: (given) => command("queues update", name, ...limitFlags(given, changed(given))),
+        preview: (given) => previewChange({ configure_queue: request(given) }),
         async run(given) {
-          await call("Queues/UpdateQueue", { name, limits: limitsOf(given) });
+          if (!changed(given).length) return "Nothing was changed.";
+          await call("Queues/ConfigureQueue", request(given));
           return "The limits were updated.";
         },
-      }),
+      });
+    },
     options() {
       const { options, origin, stream } = state();
       const applies = (field) =>

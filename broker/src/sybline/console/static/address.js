@@ -5,8 +5,8 @@ export const BASE = new URL("..", import.meta.url).href;
 
 const parameter = (name) => new URLSearchParams(location.search).get(name);
 
-/** Return the page that the address bar names, such as "queues"; "" for the first page. Old bookmarks still work. */
-export const namedPage = () => location.pathname.split("/").at(-1).replace(/^consumers$/, "sessions");
+/** Return the page that the address bar names, such as "queues"; "" for the first page. */
+export const namedPage = () => location.pathname.split("/").at(-1);
 
 /** Return the queue or exchange that the address bar names, if any. */
 export const namedObject = () => parameter("name");

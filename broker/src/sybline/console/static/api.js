@@ -117,10 +117,10 @@ export const me = () => user.username;
 /** Return the name of the cluster, or "" if no member has reported it yet. */
 export const clusterName = () => user.cluster;
 
-/** Return the virtual hosts that the user may use, as {name, is_default}. Members of release 0.3.0 report none. */
+/** Return the virtual hosts that the user may use, as {name, is_default}. */
 export const knownVhosts = () => user.vhosts;
 
-/** Return the name of the virtual host that the pages show; "" at members of release 0.3.0. */
+/** Return the name of the virtual host that the pages show. */
 export const vhostName = () => user.vhost;
 
 /** Return whether there are several virtual hosts to show together. */

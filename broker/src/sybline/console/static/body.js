@@ -47,12 +47,9 @@ function pretty(text) {
 /** Return all bytes of a body, which come in chunks of up to 2 MiB. */
 async function loadBody({ name, vhost }, { id, size }) {
   const bytes = new Uint8Array(size);
-  // Members of release 0.2.0 ignore `id` and `body_offset`, so each response is checked.
   for (let offset = 0; offset < size; ) {
     const { messages } = await call("Queues/PeekMessages", { name, id, body_offset: offset, page_size: 1 }, vhost);
     const [found] = messages;
-    if (found && (found.id !== id || found.body_offset !== offset))
-      throw new Error("This member is too old to return the whole body. Upgrade it.");
     if (!found?.body) throw new Error("The message has left the queue.");
     const chunk = fromBase64(found.body);
     bytes.set(chunk, offset);

@@ -1,13 +1,12 @@
 // What a queue holds: its largest groups, job names and causes of errors. Each links to its messages.
 import { can } from "./api.js";
 import { button, count, h, messages, put, setText, table } from "./dom.js";
-import { callWhenFree, Counts, lacksField, pathOfSearch, scan, term } from "./scan.js";
+import { callWhenFree, Counts, pathOfSearch, scan, term } from "./scan.js";
 import { inWords, t, titled } from "./words.js";
 
 const SHOWN = 10;
 const CHIPS = 6;
-const TITLES = { group: "Group", job: "Job", cause: "Error", error_type: "Error", error: "Error" };
-const FOR_OLDER_MEMBERS = { cause: "error_type", error_type: "error" };
+const TITLES = { group: "Group", job: "Job", cause: "Error" };
 
 /**
  * Return the section, the `chips` of its largest groups, and `begin(queue)`, which loads it for a queue as GetQueue returns it.
@@ -41,7 +40,7 @@ export function breakdown(name, search, actionsOf) {
   }
 
   function drawRow(by, value, total) {
-    const example = by in FOR_OLDER_MEMBERS && counts.examples.get(value);
+    const example = by === "cause" && counts.examples.get(value);
     return h(
       "tr",
       h(
@@ -66,7 +65,6 @@ export function breakdown(name, search, actionsOf) {
   }
 
   function fail(error) {
-    if (error.reason === "MEMBERS_TOO_OLD") return; // The page is as it was in that release.
     setText(note, error.message);
     section.hidden = false;
   }
@@ -91,12 +89,7 @@ export function breakdown(name, search, actionsOf) {
       return isWhole && section.isConnected;
     }
     rest.disabled = true;
-    function countAsOlder(error) {
-      if (!lacksField(error) || own.cursor || own.by.includes("error")) throw error;
-      own.by = own.by.map((by) => FOR_OLDER_MEMBERS[by] ?? by);
-      return scan("CountMessages", own, take).catch(countAsOlder);
-    }
-    await scan("CountMessages", own, take).catch(countAsOlder).catch(fail);
+    await scan("CountMessages", own, take).catch(fail);
     rest.disabled = false;
   }
 

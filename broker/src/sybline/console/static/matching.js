@@ -27,15 +27,12 @@ export const countHeld = (counts) => HELD.reduce((sum, key) => sum + Number(coun
 
 const describeOthers = (more) => (more > 0 ? ` ${count(more)} more match now, beyond those that you confirmed.` : "");
 
-/** Return whether a member has rejected a purge because it has no count yet, as before release 0.8.0. */
-const isTooOld = (error) => error.status === 501 || /does not know field|has no condition/.test(error.message);
-
-/** Delete up to `request.count` messages, or all that match if there is none. Return how many. */
+/** Delete up to `request.count` messages, and return how many. */
 async function purge(request, progress) {
   let purged = 0;
   function take(response) {
     purged += Number(response.purged);
-    if (request.count) request.count -= Number(response.purged);
+    request.count -= Number(response.purged);
     return progress(`${count(purged)} deleted …`) && request.count !== 0;
   }
   if (request.count !== 0) await withTotal(scan("PurgeMatching", request, take), () => purged, "deleted");
@@ -46,22 +43,15 @@ async function purge(request, progress) {
  * Open the dialog of a purge.
  * seen: The {total, unacked} that `text` names. `recount(progress)` returns the same as of now, or null if stopped.
  * select(): Returns the fields of PurgeMatching that select the messages.
- * withoutCount(leased, progress): Deletes them on a member that is too old, and returns how many.
  */
-function purgeDialog({ name, title, text, filter = {}, seen, recount, select, withoutCount, done }) {
+function purgeDialog({ name, title, text, filter = {}, seen, recount, select, done }) {
   let hasRun = false;
   async function run({ leased }, progress) {
     if (hasRun) throw new Error("Some messages may be deleted already. Close this dialog, and count again.");
     hasRun = true;
     const deletable = ({ total, unacked }) => total - (leased ? 0 : unacked);
     const request = { name, leased, count: deletable(seen), ...(await select()) };
-    const purged = await purge(request, progress).catch(async (error) => {
-      if (!isTooOld(error) || request.count < deletable(seen)) throw error;
-      const now = await recount(progress),
-        isStable = !filter.states && !filter.session;
-      if (isStable && now && deletable(now) <= request.count) return withoutCount(leased, progress);
-      throw new Error("Nothing was deleted: a member before 0.8.0 cannot stop at that number. Use the command.");
-    });
+    const purged = await purge(request, progress);
     const left = (await withTotal(recount(progress), () => purged, "deleted")) ?? { total: 0, unacked: 0 };
     const kept = !leased && left.unacked ? t` ${messages(left.unacked)} kept, because consumers have them.` : "",
       running = leased && purged ? " The jobs of unacked ones may still run." : "";
@@ -95,7 +85,6 @@ export function deleteAll({ name, counts, lost, done }) {
     seen,
     recount: async () => sizeOf((await call("Queues/GetQueue", { name })).queue.counts),
     select: async () => ({ all: true, cursor: (await marked)?.progress.first_cursor }),
-    withoutCount: async (leased) => Number((await call("Queues/PurgeQueue", { name, leased, all: true })).purged),
     done,
   });
 }
@@ -119,7 +108,6 @@ export async function deleteMatching({ name, filter, say, done }) {
     seen,
     recount,
     select: () => ({ filter, cursor, decode: true }),
-    withoutCount: (leased, progress) => purge({ name, filter, cursor, leased }, progress),
     done,
   });
 }

@@ -4,14 +4,13 @@ import { h, moment, pairs, visible } from "./dom.js";
 import { explain } from "./redrive.js";
 import { labelOf } from "./scan.js";
 
-/** Return a state in a job's words. Messages without a job's name, and members before release 0.9.0, have none. */
+/** Return a state in a job's words. Messages without a job's name have none. */
 export const describeState = ({ job, job_state: own, state }) => (job && own) || labelOf(state);
 
 export const drawState = (state) => h("span.state", { "data-state": state }, state);
 
-/** Return the failed attempts. A member before release 0.9.0 reports only those of the last message. */
-export const countFailures = ({ failed_attempts: all, dead_letter: letter, failures }) =>
-  Number(all ?? ((letter && letter.failures + (letter.reason === "discarded")) || failures));
+/** Return the failed attempts. The messages of a stream have none. */
+export const countFailures = (message) => Number(message.failed_attempts ?? 0);
 
 /** Draw the exception and the frames of a message or a run. */
 export const drawError = ({ error, frames }, title) =>

@@ -113,7 +113,7 @@ export function messageTable(name, onChange) {
   async function load() {
     const own = request;
     more.hidden = true;
-    const read = own.filter || "newest_first" in own ? find : peek,
+    const read = own.filter || own.newest_first ? find : peek,
       [isLast, text] = await read(own).catch((error) => [!shown.length, error.message]);
     if (own !== request) return;
     more.hidden = isLast;

@@ -7,7 +7,7 @@ const LOSSES_SHOWN = 5;
 
 /** Return `{note, loss}` for the `preview` of a dialog. `change` is the message TopologyChange. */
 export async function previewChange(change, vhost) {
-  // A member of an earlier release cannot count, and the change itself reports any other error.
+  // The change itself reports any error.
   const found = await call("Vhosts/ApplyChanges", { changes: [change], dry_run: true }, vhost).catch(() => null);
   if (!found) return {};
   const total = found.losses.length > LOSSES_SHOWN ? ` In all queues: ${messages(Number(found.lost_messages))}.` : "";

@@ -25,8 +25,7 @@ function drawRow(consumer, { name, stream: isReader }) {
   );
 }
 
-function explain({ consumers, counts }) {
-  if (!consumers.length && Number(counts.leased)) return "This member is too old to list consumers.";
+function explain({ consumers }) {
   if (!consumers.length) return "No consumer is connected.";
   if (consumers.length > ROWS_MAX) return `The ${ROWS_MAX} with the oldest unacked messages.`;
   if (consumers.some((each) => !each.username)) return "To see other users, you need the permission ListAccounts.";

@@ -155,8 +155,7 @@ export async function callWhenFree(method, request, vhost) {
     try {
       return await call(`Queues/${method}`, request, vhost);
     } catch (error) {
-      if (request.newest_first && !request.cursor && lacksField(error)) request.newest_first = false; // Before 0.9.0.
-      else if (error.reason !== "OVERLOADED" || retries >= RETRIES_MAX) throw error;
+      if (error.reason !== "OVERLOADED" || retries >= RETRIES_MAX) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
@@ -174,9 +173,6 @@ export async function scan(method, request, take, vhost) {
     if (response.progress.complete || !goesOn) return response.progress.complete;
   }
 }
-
-/** Return whether an older member has rejected a part of a search or a count. */
-export const lacksField = (error) => /does not know field|cannot count by/.test(error.message);
 
 /** The sum of the responses to a count. */
 export class Counts {

@@ -9,7 +9,6 @@ import {
   choosesQueues,
   holdsFailures,
   KEYS,
-  lacksField,
   pathOfSearch,
   pathOfWideSearch,
   quote,
@@ -228,7 +227,7 @@ export function searchPage(main) {
       searches.push(next);
       await next.step().catch((error) => {
         next.isDenied = error.status === 403; // Only a member knows that in another virtual host.
-        next.problem = `${next.queue.name}: ${lacksField(error) ? "this member is too old for this search" : error.message}`;
+        next.problem = `${next.queue.name}: ${error.message}`;
       });
       if (Date.now() > endsMs || matching() >= most) break;
       report();

@@ -14,10 +14,7 @@ from urllib.parse import quote
 
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import read_exported_hash
-from sybline.auth.rabbitmq_permissions import (
-    SHARED_ROLE_PREFIX,
-    might_contain_topic_permissions,
-)
+from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, might_contain_topic_permissions
 from sybline.conventions.identities import CERTIFICATES
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import EXPRESSIONS, Definition, Definitions, InvalidDefinitions
@@ -78,7 +75,7 @@ class ConvertedVhost(NamedTuple):
 
 
 class RabbitAccounts:
-    """Converts an export's users to the users and roles to import. The key "" means the default virtual host."""
+    """Converts an export's users to the users to import. The key "" means the default virtual host."""
 
     def __init__(
         self,
@@ -89,8 +86,6 @@ class RabbitAccounts:
     ) -> None:
         self.users: dict[str, Definition] = {}  # with their roles in the default virtual host
         self.assignments: dict[str, dict[str, Definition]] = {name: {} for name in vhosts}  # in the others
-        self.roles: dict[str, Definition] = {}
-        self.expressions: dict[str, Definition] = {}
         self.omissions: list[Omission] = []
         self._vhosts = vhosts
         self._current = current
@@ -141,7 +136,7 @@ class RabbitAccounts:
         permissions, earlier = self._permissions.get(name, {}), self._find_existing_permissions(name)
         topics = self._topics.get(name, {})
         notes = [note for key, note in earlier.items() if key not in permissions]
-        is_global = (MONITORING in tags) or (ADMINISTRATOR in tags)
+        is_global = MONITORING in tags or ADMINISTRATOR in tags
         if not (permissions or topics or is_global or self._with_all):
             advice = notes[0] if notes else "if it needs any, use `sybline users create`"
             raise InvalidDefinitions(f"the user has no permissions in any imported virtual host; {advice}")
@@ -155,7 +150,7 @@ class RabbitAccounts:
             notes += self._add_password(user, password or user.password or "")
         elif has is not None and (password or not (earlier or has.get("tags"))):
             notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
-        notes += self._add_tags(name, (has or {}).get("tags", []), tags)
+        self._add_tags(name, (has or {}).get("tags", []), tags)
         if has is None and not (permissions or topics or tags):
             # A user whose tags were never set may connect to the default virtual host.
             self.users[name] |= {"tags": [], "activates_tags": True}
@@ -178,17 +173,13 @@ class RabbitAccounts:
                 found[key] = f"it keeps its permissions in virtual host {where} until `sybline users clear-permissions`"
         return found
 
-    def _add_tags(self, name: str, old: list[str], tags: list[str]) -> list[str]:
-        """Add the exported tags to a user, and return a note if the cluster is too old to enforce some of them.
-
-        Existing tags are kept, except those that an older release stored without enforcing them.
-        """
+    def _add_tags(self, name: str, old: list[str], tags: list[str]) -> None:
+        """Add the exported tags to a user. Existing tags are kept, except those that are stored as inactive."""
         inactive = self._current.inactive_tags.get(name, frozenset())
         if tags:
             self.users[name]["tags"] = [*dict.fromkeys((*(each for each in old if each not in inactive), *tags))]
         if inactive:
             self.users[name]["activates_tags"] = True
-        return []
 
     def _convert_access(self, name: str, key: str) -> Definition:
         """Return a user's desired permissions in virtual host `key`. Topic permissions not in the export stay."""
@@ -288,10 +279,8 @@ def _to_permissions(rights: Definition) -> tuple[Permission, ...]:
     )
 
 
-def _imported_role_name(user: str, vhost: str) -> str:
-    """Return a role name that is unique to this user and virtual host."""
-    return f"rabbitmq/{quote(vhost, safe='')}/{user}" if vhost else f"rabbitmq.{user}"
-
-
 def _is_imported_role(role: str, user: str, vhost: str) -> bool:
-    return role == _imported_role_name(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
+    """Return whether a stored role is one into which an import once translated the user's regexes."""
+    if not vhost:
+        return role == f"rabbitmq.{user}"
+    return role == f"rabbitmq/{quote(vhost, safe='')}/{user}" or role.startswith(SHARED_ROLE_PREFIX)

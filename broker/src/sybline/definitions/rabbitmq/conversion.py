@@ -37,20 +37,15 @@ class Conversion:
 
 
 def convert(export: RabbitExport, current: Definitions, logins: UserImportOptions) -> Conversion:
-    """Convert a RabbitMQ export to the definitions to add to the cluster `current`.
-
-    Raises:
-        InvalidDefinitions: the cluster can have only one virtual host, and it is unclear which one to import.
-    """
+    """Convert a RabbitMQ export to the definitions to add to the cluster `current`."""
     vhosts: dict[str, ConvertedVhost] = {}  # The default one has the empty name.
     entries: dict[str, Definitions] = {}
     omissions: list[Omission] = []
     for vhost in export.vhosts:
         name = vhost.name or current.default_vhost
-        # Scripts of release 0.3.0 select a virtual host, and then find its queues in the default one.
         is_new = name != current.default_vhost and name not in current.vhosts
         if export.is_selected and is_new:
-            omissions += _list_lost_vhost_options(vhost, has_vhosts=True)
+            omissions += _list_lost_vhost_options(vhost)
             name = current.default_vhost
         else:
             options = _VhostOptions(vhost, name, current)
@@ -59,7 +54,7 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
                 continue
             entries[name] = replace(_NOTHING, options=options.wanted)
         key = name if name != current.default_vhost else ""
-        has = current.vhosts.get(key, replace(_NOTHING, state_version=current.state_version)) if key else current
+        has = current.vhosts.get(key, _NOTHING) if key else current
         topology = RabbitTopology(vhost, has)
         vhosts[key] = ConvertedVhost(vhost, has, topology)
         omissions += (
@@ -69,8 +64,6 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
     contents = {key: replace(each.topology.wanted, users=accounts.assignments[key]) for key, each in vhosts.items()}
     wanted = replace(
         contents.pop("", _NOTHING),
-        roles=accounts.roles,
-        expressions=accounts.expressions,
         users=accounts.users,
         vhosts=entries | {name: replace(each, options=entries[name].options) for name, each in contents.items()},
     )
@@ -81,9 +74,9 @@ def convert(export: RabbitExport, current: Definitions, logins: UserImportOption
     return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
 
 
-def _list_lost_vhost_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
+def _list_lost_vhost_options(vhost: RabbitVhost) -> Iterator[Omission]:
     """Yield the options that are lost if a virtual host is imported into the default one."""
-    remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
+    remedy = "create it first, or use --all-vhosts"
     if vhost.name not in ("", "/"):
         reason = f"it goes into the default virtual host; set amqp.virtual_host to its name, or {remedy}"
         yield Omission(f"virtual host {vhost.name}", reason, is_partial=True)

@@ -168,10 +168,6 @@ class RabbitExport:
     omissions: list[Omission]  # the rest of the file
     is_selected: bool  # One virtual host was asked for.
 
-    def find_used_vhosts(self) -> list[RabbitVhost]:
-        """Return the virtual hosts that have queues, or all if none has."""
-        return [each for each in self.vhosts if each.queues] or self.vhosts
-
 
 def split_tags(tags: list[str] | str) -> list[str]:
     """Return the tags of a user or virtual host as a list. Before RabbitMQ 3.9, they are a comma-separated string."""
@@ -202,13 +198,6 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
         raise InvalidDefinitions(f"{error.describe(where)}; expected a RabbitMQ definitions export in JSON") from error
     deque(reader.read_incrementally(vhost), maxlen=0)
     return reader.export
-
-
-def read_export_with_legacy_selection(where: str, raw: bytes) -> RabbitExport:
-    """Like `read_export`, but as in release 0.3.0: if only one virtual host is used and it is not `/`, select it."""
-    export = read_export(where, raw, None)
-    used = [each.name for each in export.find_used_vhosts()]
-    return read_export(where, raw, used[0]) if len(used) == 1 and used[0] not in ("", _DEFAULT_VHOST) else export
 
 
 def _normalise(entry: Any) -> Any:
@@ -289,7 +278,7 @@ class ExportReader:
         if wanted is not None and wanted not in names:
             listed = ", ".join(names)
             raise InvalidDefinitions(f"{self._where}: has no virtual host {wanted}; choose one with --vhost: {listed}")
-        reason = f"only {wanted} is selected; use --all-vhosts instead of --vhost or the default"
+        reason = f"only {wanted} is selected; leave out --vhost to import all"
         omissions = [_omit_vhost(name, reason) for name in names if wanted not in (None, name)]
         warnings = self._read_section("sybline_omissions", _RecordedOmission)
         omissions += (Omission(each.item, each.reason) for each in warnings if not each.item.endswith("for RabbitMQ"))

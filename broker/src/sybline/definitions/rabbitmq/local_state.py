@@ -19,11 +19,10 @@ from sybline.state_machine.reads.vhost import VhostReads
 def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
     """Return the existing queues, exchanges and bindings that `part` of an export refers to.
 
-    Existing policies are normally left out, because the import would then keep them instead of replacing them. See
-    `_add_policies` for the exception.
+    Existing policies are left out, because the import would then keep them instead of replacing them.
     """
     names, managers = machine.vhost(vhost), dict[tuple[str, str], str]()
-    found = Definitions({}, {}, {}, {}, state_version=machine.version, managers=managers)
+    found = Definitions({}, {}, {}, {}, managers=managers)
     # Other bindings need only the name of their queue, and they are most of a large file.
     changes_queues = part.queues or any(each.source == ROUTING_KEYS_ALIAS for each in part.bindings)
     bound = (each.destination for each in part.bindings if each.destination_type == "queue")
@@ -34,9 +33,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
-        found.queues[name] = (
-            build_queue_entry(queue_to_proto(queue, access, 0), machine.version) if changes_queues else {}
-        )
+        found.queues[name] = build_queue_entry(queue_to_proto(queue, access, 0)) if changes_queues else {}
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
     _add_exchanges(found, names, part)
@@ -46,7 +43,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
 def _add_exchanges(found: Definitions, names: VhostReads, part: RabbitVhost) -> None:
     ends = (name for each in part.bindings for name in (each.source, each.destination))
     for name in filter(names.exchange, (*(each.name for each in part.exchanges), *ends)):
-        found.exchanges[name] = build_exchange_entry(describe_exchange(names, name), has_record=True)
+        found.exchanges[name] = build_exchange_entry(describe_exchange(names, name))
     for each in part.bindings:
         binding = Binding(each.source, each.routing_key, each.destination, each.destination_type == "exchange")
         if write_arguments(each.arguments) in names.binding_arguments(binding):

@@ -1,5 +1,6 @@
 """Converts a virtual host's RabbitMQ policies, and finds a queue's effective policy before and after the import."""
 
+import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -8,7 +9,6 @@ from typing import Any, Final, NamedTuple
 
 from sybline.definitions.model import (
     POLICY_SECTIONS,
-    VHOSTS_SINCE,
     Definition,
     Definitions,
     InvalidDefinitions,
@@ -20,12 +20,11 @@ from sybline.definitions.model import (
 from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rules import check_rules
-from sybline.definitions.vhosts import flatten_policy
+from sybline.definitions.vhosts import build_policy, compile_stored_policy, flatten_policy
 from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
     FLOW_KEYS,
 )
-from sybline.state_machine import versions
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.declared.policy_keys import ALTERNATE, CONSUMER_TIMEOUT, EXCHANGE, INERT_KEYS, QUEUE_KEYS
@@ -66,12 +65,11 @@ class RabbitPolicies:
         self._current = current
         self._exported: dict[str, list[_ExportedPolicy]] = {section: [] for section in POLICY_SECTIONS}
         self._afterwards = Policies()
-        self._imported = Policies()  # As in the export, even if the cluster has changed them since.
         self._names = sorted({each.name for each in vhost.queues + vhost.exchanges})
         self._foreign_queues = sorted(current.queues.keys() - {each.name for each in vhost.queues})
         for section in POLICY_SECTIONS:
             for name, policy in getattr(current, section).items():
-                self._afterwards.put(_compile_stored(section, name, policy))
+                self._afterwards.put(compile_stored_policy(build_policy(section, name, policy)))
             for exported in sorted(getattr(vhost, section), key=lambda each: (-each.priority, each.name)):
                 self.omissions |= dict.fromkeys(self._import_policy(section, exported))
 
@@ -104,7 +102,6 @@ class RabbitPolicies:
         current, name = self._current, exported.policy.name
         compiled = self._validate_and_compile(section, name, policy)
         if (has := getattr(current, section).get(name)) is not None:
-            self._imported.put(compiled)
             if differences := format_differences(flatten_policy(has), flatten_policy(policy)):
                 raise InvalidDefinitions(
                     f"the policy already exists with different values, and was not changed ({differences})"
@@ -122,7 +119,6 @@ class RabbitPolicies:
             yield f"{cause}, so its pattern is narrowed to {policy['pattern']}"
         self.wanted[section][name] = policy
         self._afterwards.put(compiled)
-        self._imported.put(compiled)
 
     def _narrow_pattern(
         self, section: str, exported: _ExportedPolicy, policy: Definition, foreign: list[str]
@@ -141,14 +137,39 @@ class RabbitPolicies:
     def _validate_and_compile(self, section: str, name: str, policy: Definition) -> CompiledPolicy:
         sections: dict[str, Any] = {section: {name: policy}}
         check_rules("rewrite it in the export", replace(Definitions({}, {}, {}, {}), **sections))
+        fields: Definition = policy | {"definition": policy_definition_json(policy)}
         try:
-            return _compile(section, name, policy, self._current.state_version)
+            return compile_policy(Policy(name=name, is_operator=section == "operator_policies", **fields))
         except ValueError as error:
-            raise InvalidDefinitions(f"{error}; upgrade all members, and import again") from error
+            raise InvalidDefinitions(f"{error}; rewrite it in the export") from error
 
     def effective_keys_after_import(self, name: str, kind: str) -> dict[str, Any]:
         """Return the policy keys that apply to `name` after the import. `kind` is a queue type or EXCHANGE."""
         return self._afterwards.match(name, kind).definition()
+
+    def check_queue(self, name: str, kind: str) -> None:
+        """Check the policies that a queue has in RabbitMQ, and report it if RabbitMQ's choice among them is open.
+
+        Raises:
+            ValueError: one has a value which Sybline does not support, so the queue would behave differently here.
+        """
+        for section, exported in self._exported.items():
+            matching = [each.policy for each in exported if kind in each.kinds and each.pattern.matches(name)]
+            if not matching:
+                continue
+            chosen, named = matching[0], describe_object(section, matching[0].name)
+            for other in matching[1:]:
+                if other.priority == chosen.priority and other.definition != chosen.definition:
+                    reason = (
+                        f"{named} is used, but {other.name} has the same priority, and RabbitMQ may use either; give "
+                        "them different priorities"
+                    )
+                    self.omissions[Omission(f"queue {name}", reason, is_partial=True)] = None
+            if definition := {key: value for key, value in _supported_policy_keys(chosen).items() if key in QUEUE_KEYS}:
+                try:
+                    policy_keys.read_definition(json.dumps(definition), is_operator=False)
+                except ValueError as error:
+                    raise ValueError(f"{named}: {error}") from error
 
 
 def _supported_policy_keys(policy: RabbitPolicy) -> Definition:
@@ -159,17 +180,5 @@ def _supported_policy_keys(policy: RabbitPolicy) -> Definition:
     return definition
 
 
-def _compile_stored(section: str, name: str, policy: Definition) -> CompiledPolicy:
-    try:
-        return _compile(section, name, policy, versions.KNOWN)
-    except ValueError:  # It was set in the syntax of release 0.4.0.
-        return _compile(section, name, policy, VHOSTS_SINCE)
-
-
 def _names_to_pattern(names: Iterable[str]) -> str:
     return "|".join(re.sub(r"[][\\.^$*+?(){}|]", r"\\\g<0>", name) for name in names)
-
-
-def _compile(section: str, name: str, policy: Definition, version: int) -> CompiledPolicy:
-    fields: Definition = policy | {"definition": policy_definition_json(policy)}
-    return compile_policy(Policy(name=name, is_operator=section == "operator_policies", **fields), version)

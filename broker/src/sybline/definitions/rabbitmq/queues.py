@@ -6,7 +6,6 @@ from typing import Any, Final
 from sybline.definitions.file import read_queue_entry
 from sybline.definitions.model import Definition, InvalidDefinitions, queue_request_from_entry
 from sybline.definitions.rabbitmq.export import RabbitQueue, RabbitVhost
-from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.flow_keys import (
     FLOW_ARGUMENTS,
@@ -20,8 +19,8 @@ _QUORUM_DEFAULTS: Final = {"max_attempts": 21}  # RabbitMQ 4 redelivers a messag
 _DELIVERY_LIMIT: Final = "x-delivery-limit"
 
 
-def _effective_options(queue: Definition, policy: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    return derive_options(queue_request_from_entry(queue).to_definition(QueueOptions()), policy or {})
+def _effective_options(queue: Definition) -> dict[str, Any]:
+    return derive_options(queue_request_from_entry(queue).to_definition(QueueOptions()), {})
 
 
 def _find_type(queue: RabbitQueue, vhost: RabbitVhost) -> str:
@@ -33,10 +32,9 @@ def _find_type(queue: RabbitQueue, vhost: RabbitVhost) -> str:
 class ConvertedQueue:
     """A converted RabbitMQ queue: its definitions entry, its options before policies, and notes for the report."""
 
-    def __init__(self, queue: RabbitQueue, vhost: RabbitVhost, policies: RabbitPolicies) -> None:
-        """Convert a queue. Raise ValueError if an argument or its policy is invalid or not supported."""
+    def __init__(self, queue: RabbitQueue, vhost: RabbitVhost) -> None:
+        """Convert a queue. Raise ValueError if an argument is invalid or not supported."""
         self._queue = queue
-        self._policies = policies
         self.kind = _find_type(queue, vhost)
         self.notes = [*_explain_ignored_arguments(queue.arguments, self.kind)]
         self.entry = self._build_entry(vhost)

@@ -169,8 +169,7 @@ class _Import:
         await scope.catch_up()
         settings = scope.names.settings
         # Where there may be messages, the policies and bindings are applied together, at the end.
-        is_batched = bool(scope.names.usage().queues)
-        batched: dict[str, Change] | None = {} if is_batched else None
+        batched: dict[str, Change] | None = {} if scope.names.usage().queues else None
         # Queues get what a declaration would give them here, so there is no default delivery limit.
         empty = RabbitVhost(vhost.name, default_queue_type=settings.default_queue_type)
         stages: Iterable[tuple[Iterator[RabbitVhost], int]] = (
@@ -195,12 +194,12 @@ class _Import:
     async def _apply_together(self, scope: ManagementRequest, changes: list[Change]) -> None:
         vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
         call = partial(self._call, vhost=vhost)
-        queues, max_share, version = scope.names.queue_names(), scope.names.max_share, scope.machine.version
+        queues, max_share = scope.names.queue_names(), scope.names.max_share
         policies = map(policy_to_proto, scope.names.policies())
         if await fits_batch(changes, queues, policies, max_share):
             calls = [build_batch(changes)] if changes else []
         else:
-            current = await fetch_vhost_contents(call, admin_pb2.ListSettingsResponse(state_version=version))
+            current = await fetch_vhost_contents(call, admin_pb2.ListSettingsResponse())
             changes += plan_cleanup(current, changes)
             calls = await plan_steps(current, changes)
             calls += (each for each in changes if not is_batchable(each.method, each.request))

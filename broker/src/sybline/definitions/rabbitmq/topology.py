@@ -1,6 +1,6 @@
 """Converts the policies, queues, exchanges and bindings of a RabbitMQ virtual host, for CLI and HTTP imports.
 
-It only adds to a cluster, except that it repairs the queues that earlier releases imported.
+It only adds to a cluster.
 """
 
 from collections.abc import Iterator, Mapping
@@ -103,7 +103,8 @@ class RabbitTopology:
         manager = self._current.managers.get(("queues", name))
         if manager and not (manager == CONSUMERS and name in self._current.queues):
             raise _SkippedError(f"the queue already exists and is managed by {manager}")
-        converted = ConvertedQueue(queue, self._export, self.policies)
+        converted = ConvertedQueue(queue, self._export)
+        self.policies.check_queue(name, converted.kind)
         options, has = converted.options, self._current.queues.get(name)
         _check_names(Definitions({name: converted.entry | options}, {}, {}, {}))
         self.queue_names.add(name)
@@ -141,8 +142,6 @@ class RabbitTopology:
         recorded = {"auto_delete": exchange.auto_delete, "delayed": record.is_delayed, "arguments": record.others}
         defined = {key: value for key, value in (fields | recorded).items() if value}
         self._define_exchange(name, record.kind, defined | {"durable": record.durable})
-        for key in ():
-            self._note_partial_import(item, f"members of an earlier release cannot import its {key}")
         if not (exchange.durable or exchange.auto_delete):
             self._note_partial_import(item, _DURABLE)
         for key in record.others:
@@ -212,11 +211,6 @@ class RabbitTopology:
             self._define_exchange(name, kinds[name], {})
         self.exchanges[source]["bindings"].append(defined)
         self._bindings += 1
-        if binding.arguments and "arguments" not in defined:
-            item = f"binding of {binding.destination_type} {destination} to {source}"
-            self._note_partial_import(
-                item, f"its arguments are left out, as a {kinds[source]} exchange routes by the key alone"
-            )
 
     def _has_queue(self, name: str) -> bool:
         return name in (self.queue_names if name in self._exported_queues else self._current.queues)

@@ -68,8 +68,7 @@ async def _order_steps(model: VhostModel, steps: list[Step], rerouted: set[Key],
             overridden |= search.obstacles
     raise InvalidDefinitions(
         f"{' and '.join(each.change.action for each in stuck[:2])}: no order of the changes was found that keeps all "
-        "messages, and they cannot take effect together, because the state version is below 6 or they exceed one "
-        "batch; finish the upgrade, or apply them in smaller parts"
+        "messages, and they cannot take effect together, because they exceed one batch; apply them in smaller parts"
     )
 
 

@@ -117,7 +117,7 @@ class VhostModel:
                     return Step((POLICY_SECTIONS[request.operator], request.name), None, change)
                 case "Exchanges.CreateExchange" | "Exchanges.UpdateExchange":
                     return Step((EXCHANGES, request.name), request.alternate, change)
-                case "Queues.DefineQueue" | "Queues.ConfigureQueue" | "Queues.UpdateQueue":
+                case "Queues.DefineQueue" | "Queues.ConfigureQueue":
                     return Step((QUEUES, request.name), self._redefine(change.method, request), change)
         except ValueError as error:
             raise InvalidDefinitions(f"{change.action}: {error}") from error
@@ -128,8 +128,6 @@ class VhostModel:
         if method == "Queues.ConfigureQueue":
             before = structs.replace(before, dead_letters=before.dead_letters or request.dead_letters)
             return before.with_options(QueueOptions.from_proto(request.options).specified())
-        if method == "Queues.UpdateQueue":
-            return before.with_options(QueueOptions.from_limits(request.limits).specified())
         given = request.definition
         return QueueRequest(
             type=given.type,
@@ -187,6 +185,6 @@ def _read_definition(queue: Definition) -> QueueDefinition:
     request = queue_request_from_entry(queue)
     try:
         return request.to_definition(QueueOptions())
-    except InvalidOption:  # An earlier release has accepted it. The entry also has the options that result.
+    except InvalidOption:  # A stored queue may break today's rules. The entry also has the options that result.
         plain = QueueDefinition(type=request.type, dead_letters=request.dead_letters)
         return plain.with_options(request.options.specified())

@@ -9,8 +9,12 @@ from typing import Any
 import pytest
 
 from sybline import limits
-from sybline.definitions.model import InvalidDefinitions
-from tests.support.rabbitmq_exports import EARLIER, EMPTY, ONE_VHOST, WHOLE_BROKER, imported
+from sybline.definitions.model import EXCHANGE_RECORD, InvalidDefinitions, queue_request_from_entry
+from sybline.definitions.rabbitmq.export import read_export
+from sybline.definitions.rabbitmq.topology import RabbitTopology
+from sybline.queue_options import QueueOptions
+from sybline.state_machine.declared.queue_definition import derive_options
+from tests.support.rabbitmq_exports import EMPTY, ONE_VHOST, WHOLE_BROKER, imported
 
 NO_LIMITS = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 0}
 
@@ -36,23 +40,13 @@ def test_import_preserves_queue_type_flags_and_arguments_of_a_real_export() -> N
     assert wanted.users["shop"]["permissions"]["read"] == "^orders"
 
 
-def test_import_into_a_release_0_4_cluster_produces_the_same_definitions_as_release_0_4() -> None:
-    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), replace(EMPTY, state_version=4))
-    assert "upgrade all members, and import again" in reasons["queue orders"]
-    counts_ready = {"limits_exclude_unacked": True}
-    drops = {"drop_unroutable_dead_letters": True}
-    assert wanted.queues == {
-        "orders": NO_LIMITS | drops | {"deliveries": 21, "dead_letter_exchange": "dead"},
-        "orders.failed": NO_LIMITS,
-        "transient": NO_LIMITS,
-        "a,b": NO_LIMITS,
-        "retry": NO_LIMITS | drops | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
-        "cache.prices": NO_LIMITS | counts_ready | {"overflow": "drop_oldest", "message_ttl_ms": 60000},
-        "mail": NO_LIMITS
-        | counts_ready
-        | {"messages": 1000, "overflow": "skip", "max_priority": 5, "single_active_consumer": True},
+def test_import_has_the_exchanges_policies_and_virtual_hosts_of_a_real_export() -> None:
+    wanted, _ = imported(WHOLE_BROKER.read_bytes())
+    routes = {
+        name: {key: value for key, value in each.items() if key not in EXCHANGE_RECORD}
+        for name, each in wanted.exchanges.items()
     }
-    assert wanted.exchanges == {
+    assert routes == {
         "audit": {"kind": "direct", "bindings": [{"routing_key": "orders.paid", "queue": "mail"}]},
         "by-header": {
             "kind": "headers",
@@ -65,6 +59,7 @@ def test_import_into_a_release_0_4_cluster_produces_the_same_definitions_as_rele
             "kind": "topic",
             "alternate": "unrouted",
             "bindings": [
+                {"routing_key": "#", "queue": "clicks"},
                 {"routing_key": "orders.paid", "exchange": "audit"},
                 {"routing_key": "orders.#", "queue": "orders"},
             ],
@@ -79,7 +74,7 @@ def test_import_into_a_release_0_4_cluster_produces_the_same_definitions_as_rele
         "/": {"description": "Default virtual host", "default_queue_type": "classic", "limits": {"max_queues": 500}},
         "staging": {"default_queue_type": "quorum"},
     }
-    assert wanted.vhosts["staging"].queues == {"jobs": NO_LIMITS | {"deliveries": 21}}
+    assert wanted.vhosts["staging"].queues["jobs"]["defaults"] == {"max_attempts": 21}
     assert wanted.users["grafana"]["tags"] == ["monitoring"]
 
 
@@ -123,26 +118,9 @@ def test_export_saved_on_windows_converts_identically() -> None:
 def test_selected_vhost_that_the_cluster_lacks_is_imported_into_the_default_vhost() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), vhost="staging")
     assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
-    assert "create it first" in reasons["virtual host staging"]
+    assert "set amqp.virtual_host to its name, or create it first" in reasons["virtual host staging"]
     assert "--vhost" in reasons["virtual host /, with all its contents"]
     assert "no permissions in any imported virtual host" in reasons["user shop"]
-
-
-def test_without_vhost_support_one_exported_vhost_is_imported_into_the_default_vhost() -> None:
-    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER, vhost="staging")
-    assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
-    assert "amqp.virtual_host" in reasons["virtual host staging"]
-    export = {"vhosts": [{"name": "/"}], "queues": [{"name": "q", "vhost": "a"}]}
-    assert [*imported(export, EARLIER)[0].queues] == ["q"]
-    with pytest.raises(InvalidDefinitions, match=r"several virtual hosts.*--vhost: a, b"):
-        imported({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, EARLIER)
-
-
-def test_entries_unsupported_by_older_members_are_reported() -> None:
-    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER)
-    for item in ("queue a,b", "exchange shards", "policy caches", "virtual host staging, with all its contents"):
-        assert "earlier release" in reasons[item]
-    assert ("a,b" in str(wanted.roles), wanted.expressions, "tags" in wanted.users["grafana"]) == (False, {}, False)
 
 
 @pytest.mark.parametrize(("count", "matched"), [(1, ["q", "q.later"]), (200, ["q"])])
@@ -166,19 +144,6 @@ def test_import_does_not_overwrite_existing_policies_or_vhost_limits() -> None:
     assert (wanted.policies, wanted.vhosts["/"].options) == ({}, {"limits": {"max_queues": 7, "max_connections": 0}})
     assert "expires: 9000 -> 5000" in reasons["policy a"]
     assert "max_queues: 7 -> 1" in reasons["virtual host /"]
-
-
-def test_users_share_a_role_only_with_equal_permissions() -> None:
-    def permission(user: str, vhost: str, expression: str) -> dict[str, str]:
-        return {"user": user, "vhost": vhost, **dict.fromkeys(("configure", "write", "read"), expression)}
-
-    permissions = [permission("ann", "a", ".*"), permission("bob", "b", ".*"), permission("ann", "b/c", "q$")]
-    wanted, _ = imported(
-        {"queues": [{"name": "q", "vhost": "b/c"}], "permissions": permissions}, replace(EMPTY, state_version=4)
-    )
-    assert wanted.vhosts["a"].users["ann"] == wanted.vhosts["b"].users["bob"]
-    assert wanted.vhosts["b/c"].users == {"ann": {"roles": ["rabbitmq/b%2Fc/ann"]}}
-    assert (len(wanted.roles), wanted.users["ann"]["roles"]) == (2, [])
 
 
 @pytest.mark.parametrize(
@@ -241,12 +206,16 @@ def test_an_invalid_export_is_rejected_with_its_location(export: Any, vhost: str
         ("quorum", [policy("a", {"delivery-limit": -1})], {"delivery-limit": 3}, {"deliveries": 4}),
     ],
 )
-def test_policies_are_merged_into_queues_for_members_without_policy_support(
+def test_imported_policies_give_a_queue_the_options_that_it_has_in_rabbitmq(
     kind: str, policies: list[Any], operator: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     parameter = {"component": "operator_policy", "name": "o", "value": {"pattern": "", "definition": operator}}
     export = {"queues": [{"name": "q", "type": kind}], "policies": policies, "parameters": [parameter]}
-    assert imported(export, EARLIER)[0].queues == {"q": NO_LIMITS | expected}
+    [vhost] = read_export("export.json", json.dumps(export).encode(), None).vhosts
+    topology = RabbitTopology(vhost, EMPTY)
+    definition = queue_request_from_entry(topology.queues["q"]).to_definition(QueueOptions())
+    options = derive_options(definition, topology.policies.effective_keys_after_import("q", kind))
+    assert QueueOptions(**options).to_keys() == NO_LIMITS | expected
 
 
 def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:

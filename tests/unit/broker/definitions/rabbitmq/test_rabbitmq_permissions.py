@@ -1,11 +1,9 @@
-"""In state version 4, an imported user gets a role that allows no more than RabbitMQ, and a note if it is less."""
+"""The permissions of imported users, also of those that have a stored role from an import."""
 
 import itertools
 import json
 import random
-import re
 from dataclasses import replace
-from typing import Any
 
 import pytest
 
@@ -14,28 +12,9 @@ from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.file import parse_text
 from sybline.definitions.rules import check_rules
 from sybline.definitions.users import plan_user
-from sybline.state_machine.accounts.grants import Grants
-from sybline.state_machine.accounts.roles import Role
-from sybline.state_machine.commands import Permission
 from tests.support.rabbitmq_exports import EMPTY, imported
 
-QUEUES = ("shop.q", "orders", "events/x", "a*", "ab")
-EXCHANGES = ("shop.x", "events", "hidden")
 SEED = 36
-
-
-def convert(configure: str, write: str, read: str, **sections: Any) -> tuple[dict[str, Any], str]:
-    wanted, reasons = imported(
-        {
-            "queues": [{"name": name} for name in QUEUES],
-            "exchanges": [{"name": name, "type": "topic"} for name in EXCHANGES],
-            "users": [{"name": "u", "password": "given"}],
-            "permissions": [{"user": "u", "configure": configure, "write": write, "read": read}],
-            **sections,
-        },
-        replace(EMPTY, state_version=4),
-    )
-    return wanted.roles.get("rabbitmq.u", {}), reasons.get("user u", "")
 
 
 @pytest.mark.parametrize(
@@ -101,65 +80,6 @@ def test_translated_permission_never_matches_more_than_its_regex() -> None:
     assert exact > 200
 
 
-@pytest.mark.slow
-def test_converted_role_never_grants_more_than_the_rabbitmq_permissions() -> None:
-    expressions = ("", ".*", r"^shop\.", r"^(amq\.default|events)$", "^ev|^ord", r"^a\*$", "s$", "^events/")
-    exchanges = [{"name": name, "type": "topic", "internal": name == "hidden"} for name in EXCHANGES]
-    topic = {"user": "u", "exchange": "events", "write": r"^ok\.", "read": "^ok$"}
-    granted = 0
-    for *texts, topics in itertools.product(expressions[:3], expressions, expressions, ([], [topic])):
-        rights, _ = convert(*texts, exchanges=exchanges, topic_permissions=topics)
-        permissions = (
-            Permission(key, tuple(each["allow"]), tuple(each.get("deny", ()))) for key, each in rights.items()
-        )
-        grants = Grants(Role("r", "", tuple(permissions)).rules)
-        configure, write, read = (re.compile(text or "^$").search for text in texts)
-        bounds: dict[tuple[str, str], object] = {}
-        for queue in (*QUEUES, "shop.later", "later"):
-            bounds["GetMessages", queue] = read(queue)
-            bounds["DeleteQueue", queue] = configure(queue)
-            bounds["CreateQueue", queue] = configure(queue) and write(queue) and read(queue)
-            bounds["SubmitMessage", queue] = write("amq.default")
-            bounds["AddRoutingKey", queue] = write(queue) and read(queue)
-        for exchange, key in itertools.product((*EXCHANGES, "shop.later", "amq.topic"), ("ok", "ok.1", "no")):
-            is_free = exchange != "events" or not topics
-            may_write = write(exchange) and exchange != "hidden"
-            bounds["SubmitMessage", f"{exchange}/{key}"] = may_write and (is_free or key == "ok.1")
-            bounds["AddRoutingKey", f"{exchange}/{key}"] = read(exchange) and (is_free or key == "ok")
-        for (action, entity), bound in bounds.items():
-            if action in grants and grants[action].permits(entity, with_patterns=True):
-                granted += 1
-                assert bound, (texts, topics, action, entity)
-    assert granted > 3_000
-
-
-def test_full_permissions_cover_queues_and_exchanges_but_not_user_administration() -> None:
-    rights, reasons = convert(".*", ".*", ".*")
-    assert (reasons, {str(each) for each in rights.values()}) == ("", {"{'allow': ['*']}"})
-    assert {"CreateQueue", "SubmitMessage", "GetMessages", "AddRoutingKey"} <= rights.keys()
-    assert not [action for action in rights if re.search("User|Role|Account|Manage", action)]
-
-
-def test_prefix_regex_becomes_a_wildcard_permission() -> None:
-    rights, reasons = convert(r"^shop\.", r"^shop\.", r"^shop\.")
-    assert rights["GetMessages"] == rights["CreateQueue"] == rights["AddRoutingKey"] == {"allow": ["shop.*"]}
-    assert rights["SubmitMessage"] == {"allow": ["shop.x/*"]}, "it may not use the default exchange"
-    assert "but not later ones" in reasons
-
-
-def test_complex_regex_allows_only_the_imported_names_that_it_matches() -> None:
-    rights, reasons = convert("", "", r"^\w+s$")
-    assert rights["GetMessages"] == {"allow": ["events", "orders"]}
-    assert "may miss later queues" in reasons
-
-
-@pytest.mark.parametrize(("keys", "allowed"), [(r"^eu\.", {"allow": ["events/eu.*"]}), ("^{username}-.*", None)])
-def test_a_topic_permission_narrows_the_routing_keys(keys: str, allowed: object) -> None:
-    topic = {"user": "u", "exchange": "events", "write": keys, "read": ".*"}
-    rights, reasons = convert("", "^events$", "", topic_permissions=[topic])
-    assert (rights.get("SubmitMessage"), "topic permission" in reasons) == (allowed, allowed is None)
-
-
 def test_an_existing_user_keeps_its_roles_and_an_administrator_is_not_modified() -> None:
     current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}, "ann": {"roles": ["DENY", "clerk"]}})
     permissions = [{"user": name, "configure": "", "write": "", "read": ".*"} for name in ("root", "ann", "a b")]
@@ -178,12 +98,12 @@ def test_reimport_replaces_a_generated_role_with_regex_permissions_unless_topic_
         "permissions": [{"user": "u", "configure": ".*", "write": ".*", "read": ".*"}],
         "topic_permissions": [{"user": "u", "exchange": "events", "write": "^a", "read": "^a"}],
     }
-    old, _ = imported(export, replace(EMPTY, state_version=4))
+    rights = {"GetMessages": {"allow": ["*"]}, "SubmitMessage": {"allow": ["events/a*"]}}
     current = replace(
         EMPTY,
-        users=old.users,
-        roles=old.roles,
-        expressions=old.expressions,
+        users={"u": {"roles": ["rabbitmq.u"], "tags": ["policymaker"]}},
+        roles={"rabbitmq.u": rights},
+        expressions={"rabbitmq.u": dict.fromkeys(("configure", "write", "read"), ".*")},
         inactive_tags={"u": frozenset({"policymaker"})},
     )
     changes = plan_user("u", current.users["u"], imported(export, current)[0].users["u"])

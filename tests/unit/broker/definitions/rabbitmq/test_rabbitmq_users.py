@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from sybline.definitions.model import Definitions
 from tests.support.rabbitmq_exports import EMPTY, imported
 
 
@@ -14,9 +13,9 @@ def text(size: int) -> str:
     return b64encode(bytes(4 + size)).decode()
 
 
-def import_user(current: Definitions = EMPTY, **fields: Any) -> tuple[dict[str, Any], str]:
+def import_user(**fields: Any) -> tuple[dict[str, Any], str]:
     permission = {"user": "u", "configure": ".*", "write": ".*", "read": ".*"}
-    wanted, reasons = imported({"users": [{"name": "u", **fields}], "permissions": [permission]}, current)
+    wanted, reasons = imported({"users": [{"name": "u", **fields}], "permissions": [permission]})
     return wanted.users["u"], reasons.get("user u", "")
 
 
@@ -46,19 +45,13 @@ def test_user_with_an_unusable_password_hash_is_imported_without_it_and_reported
     assert "set-password" in reason
 
 
-def test_password_hash_is_not_imported_at_state_version_3() -> None:
-    user, reason = import_user(replace(EMPTY, state_version=3), password_hash=text(32))
-    assert "password_hash" not in user
-    assert "earlier release" in reason
-
-
 def test_imported_certificate_user_is_mapped_to_its_x509_subject_unless_its_username_is_taken() -> None:
     names = ("CN=shop,O=Acme", "CN=shop/O=Acme")
     permissions = [{"user": each, "configure": "", "write": ".*", "read": ""} for each in names]
     export = {"users": [{"name": each, "password_hash": ""} for each in names], "permissions": permissions}
-    wanted, reasons = imported(export, current := replace(EMPTY, state_version=5))
+    wanted, reasons = imported(export)
     [(name, user)] = wanted.users.items()
     assert (name, user["identities"], user["permissions"]["write"]) == ("CN=shop_O=Acme", {"x509": [names[0]]}, ".*")
     assert "is already taken" in reasons[f"user {names[1]}"]
-    assert [*imported(export, replace(current, users=wanted.users))[0].users] == [name]
-    assert imported(export, replace(current, users={name: {"roles": []}}))[0].users == {}
+    assert [*imported(export, replace(EMPTY, users=wanted.users))[0].users] == [name]
+    assert imported(export, replace(EMPTY, users={name: {"roles": []}}))[0].users == {}
