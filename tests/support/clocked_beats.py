@@ -3,17 +3,15 @@
 import asyncio
 from contextlib import ExitStack, asynccontextmanager
 from types import SimpleNamespace
-from urllib.parse import quote
 
 from celery import Celery
 
 from sybline.celery import setup
 from sybline.celery.beat import Scheduler
 from sybline.celery.beat.adapting import adapt_scheduler
-from sybline.state_machine import versions
 from sybline.state_machine.commands import SetClock
 from tests.support.amqp import serving_amqp
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.celery_apps import url_of
 
 START_MS = 1_800_000_000_000  # A multiple of all periods here.
 
@@ -49,8 +47,7 @@ class Beats(ExitStack):
 
 
 @asynccontextmanager
-async def serving_beats(scheme, version=versions.KNOWN):
-    async with serving_amqp(version=version) as amqp:
-        address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
-        yield (made := Beats(amqp.api, f"{scheme}://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}"))
+async def serving_beats():
+    async with serving_amqp() as amqp:
+        yield (made := Beats(amqp.api, url_of(amqp)))
         await asyncio.to_thread(made.close)

@@ -258,11 +258,16 @@ async def test_named_worker_frees_the_key_before_it_stores_the_result() -> None:
         assert f"dramatiq-{os.getpid()}@" in workers[0]
 
 
-async def test_sender_keeps_no_connection_from_before_an_upgrade() -> None:
-    async with serving_amqp(version=7) as amqp:
+async def test_sender_keeps_no_connection_to_an_old_member() -> None:
+    async with serving_amqp() as amqp:
         broker = SyblineBroker(url=url_of(amqp))
-        with pytest.raises(UnsupportedBrokerError):
-            await asyncio.to_thread(dramatiq.actor(fail, broker=broker).send, "acme")
+
+        def send() -> None:
+            del broker.connection._impl.server_properties["capabilities"]["sybline.resume"]
+            dramatiq.actor(fail, broker=broker).send("acme")
+
+        with pytest.raises(UnsupportedBrokerError, match=r"0\.11\.0 or later"):
+            await asyncio.to_thread(send)
         assert not broker.connections
 
 

@@ -1,46 +1,36 @@
 """Sybline for Celery, with the extra `sybline[celery]`.
 
-`application/` has `setup`, `beat/` its scheduler, and `transport/` the transport `sybline://`. The first two work over
-both transports; `links.py` has what differs between those.
+`application/` has `setup`, `beat/` its scheduler, and `revocations/` its stream of revoked tasks.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
 
-if TYPE_CHECKING:
-    from datetime import timedelta
-
-    from sybline.celery.batch_report import BatchReport, BatchTask
-    from sybline.jobs.support import UnsupportedBrokerError
+from sybline.celery.application.installation import set_up
+from sybline.celery.application.senders.batches import open_batch
+from sybline.celery.application.senders.sending import has_setup
+from sybline.celery.batch_report import BatchReport, BatchTask
+from sybline.celery.revocations.records import read_reach_s
+from sybline.client.amqp_workers.resuming import read_resume_options
+from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
+from sybline.jobs.support import UnsupportedBrokerError, read_history_ms
 
 __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
-
-# Every program with kombu imports this package (see `scheme.py`), so it imports everything else on demand.
-_MODULES: Final = {
-    "BatchReport": "sybline.celery.batch_report",
-    "BatchTask": "sybline.celery.batch_report",
-    "UnsupportedBrokerError": "sybline.jobs.support",
-}
-
-
-def __getattr__(name: str) -> Any:
-    if name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_MODULES[name]), name)
 
 
 def setup(
     app: Any,
     *,
-    history: "str | timedelta | int | None" = None,
+    history: str | timedelta | int | None = None,
     queues: Mapping[str, Mapping[str, object]] | None = None,
     queue_order: Sequence[str] | None = None,
     spread_unknown: bool | None = None,
-    silence_timeout: "float | str | timedelta | None" = None,
-    resume_grace: "float | str | timedelta | None" = None,
-    revocation_reach: "float | str | timedelta | None" = None,
+    silence_timeout: float | str | timedelta | None = None,
+    resume_grace: float | str | timedelta | None = None,
+    revocation_reach: float | str | timedelta | None = None,
 ) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
@@ -54,9 +44,9 @@ def setup(
         queue_order: A worker's free slot goes to the first of these queues that has a task which may run. Its other
             queues come last, and take turns.
         spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
-        silence_timeout: Seconds after which a worker leaves a silent member, over `amqp://`. Default: 5.
-        resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset, over `amqp://`.
-            The tasks of a killed worker return so much later. Default: 0.
+        silence_timeout: Seconds after which a worker leaves a silent member. Default: 5.
+        resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset. The tasks of a
+            killed worker return so much later. Default: 0.
         revocation_reach: Seconds for which a revocation also covers the tasks that are sent after it. Default and
             maximum: three hours.
 
@@ -64,30 +54,23 @@ def setup(
         RuntimeError: the application's tasks have already read its settings.
         ValueError: `history` is no such duration, or another option has a wrong name or value.
     """
-    from sybline.celery.application.installation import set_up
-    from sybline.celery.revocations.records import read_reach_s
-    from sybline.client.amqp_workers.resuming import read_resume_options
-    from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
-    from sybline.jobs.support import read_history_ms
-
     resuming = read_resume_options(silence_timeout, resume_grace)
-    for_workers = {  # Only a worker's main process reads these, so they need not be pickled.
-        "sybline_history_ms": read_history_ms(history),
-        "sybline_queue_limits": None if queues is None else read_queue_limits(queues),
-        "sybline_queue_order": None if queue_order is None else read_queue_order(queue_order),
-        "sybline_spread_unknown": spread_unknown,
-        "sybline_silence_s": resuming.silence_s,
-        "sybline_grace_s": None if resume_grace is None else resuming.grace_s,
-        "sybline_reach_s": read_reach_s(revocation_reach),
+    options: dict[str, Any] = {
+        "history_ms": read_history_ms(history),
+        "queue_limits": None if queues is None else read_queue_limits(queues),
+        "queue_order": None if queue_order is None else read_queue_order(queue_order),
+        "spread_unknown": spread_unknown,
+        "silence_s": resuming.silence_s,
+        "grace_s": None if resume_grace is None else resuming.grace_s,
+        "revocation_reach_s": read_reach_s(revocation_reach),
     }
     set_up(app)
-    for name, value in for_workers.items():
-        if value is not None:
-            setattr(app, name, value)
+    given = {name: value for name, value in options.items() if value is not None}  # A second call keeps the others.
+    app.sybline_options = replace(app.sybline_options, **given)
 
 
 @contextmanager
-def batch(app: Any, *, timeout: float = 60.0) -> Iterator["BatchReport"]:
+def batch(app: Any, *, timeout: float = 60.0) -> Iterator[BatchReport]:
     """Send the tasks of a block without waiting for each confirm. The block ends once all of them are stored.
 
     A task that cannot be stored raises the error of a single call, in a later call or at the end of the block. The
@@ -95,15 +78,12 @@ def batch(app: Any, *, timeout: float = 60.0) -> Iterator["BatchReport"]:
 
     Args:
         app: An application with `setup`.
-        timeout: Seconds to wait for the next confirm over `amqp://`, as during a resource alarm.
+        timeout: Seconds to wait for the next confirm, as during a resource alarm.
 
     Raises:
         TypeError: `app` is not an application with `setup`.
         ValueError: `timeout` is not a positive number.
     """
-    from sybline.celery.application.senders.batches import open_batch
-    from sybline.celery.application.senders.sending import has_setup
-
     if not has_setup(app):
         raise TypeError(f"batch() takes a Celery application for which setup() has been called, not {app!r}")
     if type(timeout) not in (int, float) or not 0 < timeout < float("inf"):

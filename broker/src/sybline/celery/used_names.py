@@ -33,7 +33,8 @@ USED: Final = {
         "kombu:Producer": "publish(body,*)",
         "kombu.pidbox:Mailbox": "producer_or_acquire(*)",
         "kombu.transport.pyamqp:Transport": "verify_connection(connection) register_with_event_loop(connection,loop)",
-        "amqp:Connection": "dispatch_method(method_sig,payload,content) drain_events(timeout) blocking_read(timeout)",
+        "amqp:Connection": "dispatch_method(method_sig,payload,content) drain_events(timeout) blocking_read(timeout) "
+        "send_method(sig,format,args,*)",
     },
     "worker": {
         "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback)",

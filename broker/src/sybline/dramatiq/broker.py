@@ -71,7 +71,7 @@ class _Publish:
     headers: dict[str, Any]
     delay_ms: int | None
     ttl_ms: int | None
-    key_expires_ms: int | None  # Replaces the TTL if the cluster can, so that a worker still stores a result.
+    key_expires_ms: int | None  # Replaces the TTL, so that a worker still stores a result.
     producer: Producer | None  # Without confirms, nothing keeps its numbers in order.
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
@@ -185,13 +185,13 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     @property
     def channel(self) -> Any:
         channel = super().channel
-        if "sybline_capabilities" not in vars(channel):  # It marks our wrapper, since tracers set their own.
+        if "sybline_is_wrapped" not in vars(channel):  # It marks our wrapper, since tracers set their own.
             try:
                 check_amqp_server(channel.connection._impl.server_properties)
             except UnsupportedBrokerError:
-                del self.connection  # Only a new one learns that the upgrade has ended.
+                del self.connection  # A new one may reach a member that has been upgraded.
                 raise
-            channel.sybline_capabilities = True
+            channel.sybline_is_wrapped = True
             # dramatiq has no hook for headers.
             channel.basic_publish = partial(_publish_with_headers, channel, channel.basic_publish)
         return channel
@@ -314,9 +314,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             watch.set_worker_limit(resumer.options.silence_s)
         if queue_name == q_name(queue_name):
             watch_orphans(consumer, resumer.leases)
-        channel = open_lease_channel(consumer.connection) if is_worker_consumer.get() else None
-        resumer.on_reconnect(is_resumable=channel is not None)
-        return ActorConsumer(consumer) if channel is None else ResumableConsumer(consumer, resumer, channel, prefetch)
+        resumer.on_reconnect(is_resumable=is_worker_consumer.get())
+        if not is_worker_consumer.get():
+            return ActorConsumer(consumer)
+        return ResumableConsumer(consumer, resumer, open_lease_channel(consumer.connection), prefetch)
 
     def close(self) -> None:
         """Wait no longer for a silent member than a send does, unless an unconfirmed message may be on its way."""
@@ -333,15 +334,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         # A program that only moves messages is no deployment.
         request = self._limits.request_for(queue) if is_worker_consumer.get() else None
         try:
-            arguments = job_defaults_arguments(
-                queue, self._history_ms, self.connection._impl.server_properties, request
-            )
-            self.channel.queue_declare(queue, passive=True, arguments=arguments)
-        except (ChannelClosedByBroker, UnsupportedBrokerError) as error:
+            self.channel.queue_declare(queue, passive=True, arguments=job_defaults_arguments(self._history_ms, request))
+        except ChannelClosedByBroker as error:
             if request is not None and request.limits:  # dramatiq logs this, and tries again after a few seconds.
                 raise ConnectionClosed(explain_missing_limits(queue, error)) from None
-            if isinstance(error, UnsupportedBrokerError):
-                raise
             vhost = self.connection._impl.params.virtual_host
             log.warning("%s", explain_missing_defaults(queue, vhost, error, self._history_ms))
         except AMQPConnectionError as error:

@@ -14,7 +14,6 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 from pika.exceptions import AMQPConnectionError, StreamLostError
 from pika.frame import Heartbeat
 
-from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.client.amqp_workers import failover as job_failover
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send
 from sybline.client.amqp_workers.resuming import new_client_properties
@@ -68,11 +67,9 @@ class ConnectionWatch:
 
     def __init__(self, connection: Any) -> None:
         self._inner = inner = connection._impl  # The blocking one defers callbacks until its wait has ended.
-        has_pings = inner.server_properties.get("capabilities", {}).get(PING_CAPABILITY)
-        ping = partial(inner._send_frame, Heartbeat()) if has_pings else None
         self.address = _address(inner.params)
         self.keeps_socket = False  # A successor takes the leases over, and then ends the socket.
-        self._watch = SilenceWatch(self.address, ping)
+        self._watch = SilenceWatch(self.address, partial(inner._send_frame, Heartbeat()))
         self._received, self._unwritten, self._ticked_at_s = inner.bytes_received, 0, time.monotonic()
         inner.add_on_connection_blocked_callback(partial(self._set_blocked, True))
         inner.add_on_connection_unblocked_callback(partial(self._set_blocked, False))

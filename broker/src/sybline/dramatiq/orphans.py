@@ -7,7 +7,7 @@ from typing import Any
 from dramatiq import Message, MessageProxy
 from dramatiq.results import ResultFailure, ResultMissing, Results
 
-from sybline.amqp_codec.extensions import ORPHANS_CAPABILITY, ORPHANS_QUEUE, orphan_arguments
+from sybline.amqp_codec.extensions import ORPHANS_QUEUE, orphan_arguments
 from sybline.client.amqp_workers.leases import WorkerLeases
 from sybline.dramatiq.headers import is_worker_consumer
 from sybline.jobs import orphans
@@ -25,8 +25,6 @@ def watch_orphans(consumer: Any, leases: WorkerLeases) -> None:
     stores = [each for each in broker.middleware if isinstance(each, Results)]
     if not (stores and is_worker_consumer.get()):
         return
-    if not connection._impl.server_properties["capabilities"].get(ORPHANS_CAPABILITY):
-        return
     declare = partial(channel._impl.queue_declare, ORPHANS_QUEUE, passive=True)  # This one waits for no response.
 
     def poll() -> None:
@@ -38,7 +36,7 @@ def watch_orphans(consumer: Any, leases: WorkerLeases) -> None:
         if method.exchange != ORPHANS_QUEUE:
             return
         is_stored = leases.end_orphan(properties.headers, partial(_store_failure, broker, stores, body))
-        if (is_stored or orphans.CAUSE_HEADER in (properties.headers or {})) and channel.is_open:
+        if channel.is_open:
             declare(arguments=orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
 
     channel.add_on_return_callback(on_return)

@@ -9,7 +9,6 @@ from pika import BlockingConnection, exceptions
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 from sybline.amqp_codec import extensions
-from sybline.client.amqp_workers.failover import avoid
 from sybline.client.amqp_workers.leases import LeaseChannel, Verdict
 from sybline.client.amqp_workers.resuming import RefusedError
 from sybline.dramatiq.connections import abandon, connect, watch_of
@@ -17,11 +16,9 @@ from sybline.dramatiq.connections import abandon, connect, watch_of
 _FORCED: Final = "(320)"  # In the text of a failed login, where pika reports no code.
 
 
-def open_lease_channel(connection: Any) -> LeaseChannel | None:
-    """Return the record for the channel of a worker's connection, or None if its member is too old to resume."""
+def open_lease_channel(connection: Any) -> LeaseChannel:
+    """Return the record for the channel of a worker's connection."""
     inner = connection._impl
-    if not inner.server_properties.get("capabilities", {}).get(extensions.RESUME_CAPABILITY):
-        return None
     watch_of(connection).keeps_socket = True
     return LeaseChannel(inner.params.client_properties, inner._transport._sock.fileno())
 
@@ -46,11 +43,7 @@ class PikaResumingConnection:
             self._connection = connect(members, BlockingConnection)
             self._watch = watch_of(self._connection)
             self._channel = self._connection.channel()
-            if (channel := open_lease_channel(self._connection)) is None:
-                self._connection.close()
-                avoid(self._watch.address, "it is too old to resume jobs")
-                raise RefusedError("resuming needs Sybline 0.11.0 or later")
-        self.channel = channel
+        self.channel = open_lease_channel(self._connection)
 
     @_translating_errors()
     def declare(self, queue: str, arguments: dict[str, Any]) -> int:

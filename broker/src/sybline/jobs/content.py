@@ -22,7 +22,7 @@ def _define_object(mark: str, **others: Any) -> Any:
     return msgspec.defstruct("JsonObject", [(*each, None) for each in (dict.fromkeys(names, Any) | others).items()])
 
 
-# The last three fields are those of the envelope in which Celery's transport sybline:// sends a task.
+# The last three fields are those of the envelope in which Celery's former transport sybline:// has stored tasks.
 _JsonBody: Final = _define_object(
     BODY, options=_define_object(OPTIONS) | None, body=Any, headers=dict | None, properties=dict | None
 )

@@ -29,7 +29,7 @@ CELERY: Final = Framework(
     eta="eta",
     expires="expires",
     retry_bodies=(
-        rb'\{"body": (?>.*?"headers": \{"lang": ).*?%b',  # kombu's envelope, in which sybline:// sends a task.
+        rb'\{"body": (?>.*?"headers": \{"lang": ).*?%b',  # kombu's envelope, in which sybline:// has stored tasks.
         rb'\{"task": .*?%b[0-9]*, "eta": ',  # Celery's protocol 1.
     ),
     stop=(
@@ -47,7 +47,7 @@ DRAMATIQ: Final = Framework(
     retry_bodies=(rb'\{"queue_name":(?>.*?\}, ?"options": ?\{).*?%b',),  # Its options follow the job's arguments.
     worker="dramatiq-{pid}@{host}",
 )
-# The suffixes of the queues that its workers declare. A deny covers them from state version 9 on.
+# The suffixes of the queues that its workers declare. A deny covers them.
 DRAMATIQ_DELAYED: Final = ".DQ"
 DRAMATIQ_FAILED: Final = ".XQ"
 SPRING: Final = Framework("__TypeId__", "message-id")

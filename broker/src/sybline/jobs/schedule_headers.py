@@ -10,7 +10,7 @@ CLOCK_HEADER: Final = "x-sybline-clock"
 LAST_RUN_HEADER: Final = "x-sybline-last-run"  # The publish fails if the schedule has another one.
 OCCURRENCE_HEADERS: Final = (SCHEDULE_HEADER, DUE_HEADER, NEXT_HEADER, CATCH_UP_HEADER, CLOCK_HEADER, LAST_RUN_HEADER)
 
-# Claims (F-26). These headers mean nothing without those above, which are all that a worker of 0.8.0 removes.
+# Claims (F-26). These headers mean nothing without those above.
 SCHEDULER_HEADER: Final = "x-sybline-scheduler"  # The id of a scheduler that claims its occurrences.
 CLAIM_HEADER: Final = "x-sybline-claim"  # The due time that it claims. 0 is always denied, and so reads the schedule.
 OUTCOME_HEADER: Final = "x-sybline-outcome"  # It ends the claim.
@@ -19,7 +19,7 @@ JOB_HEADER: Final = "x-sybline-job"
 SCHEDULE_HEADERS: Final = (*OCCURRENCE_HEADERS, SCHEDULER_HEADER, CLAIM_HEADER, OUTCOME_HEADER, PART_HEADER, JOB_HEADER)
 CLAIM_DENIED: Final = "CLAIM_DENIED"  # The reason over gRPC, and the reply text of the basic.return over AMQP.
 
-# In release 0.8.0, these errors have only a text, so its schedulers read the time that follows these words.
+# A publish without a claim gets only the text of these errors, in which the time follows these words.
 CLUSTER_TIME_TEXT: Final = "the cluster's time is "
 LAST_RUN_TEXT: Final = "the last run was at "
 

@@ -1,6 +1,5 @@
 """What a job framework needs from its broker, and the texts for when that is missing."""
 
-import logging
 import shlex
 from collections.abc import Mapping
 from datetime import timedelta
@@ -18,8 +17,7 @@ from sybline.jobs.queue_limits import LimitsRequest
 from sybline.queue_options import BY_NAME
 from sybline.util.durations import write_duration
 
-TOO_OLD: Final = "this application needs Sybline 0.11.0 or later on all members; see `sybline members list`"
-log = logging.getLogger(__name__)
+_TOO_OLD: Final = "this application needs Sybline 0.11.0 or later on all members; see `sybline members list`"
 
 
 class UnsupportedBrokerError(RuntimeError):
@@ -27,11 +25,11 @@ class UnsupportedBrokerError(RuntimeError):
 
 
 def check_amqp_server(properties: Mapping[str, Any]) -> None:
-    """Raise UnsupportedBrokerError unless the server properties of a connection announce the features for jobs."""
+    """Raise UnsupportedBrokerError unless the server properties of a connection are those of a supported member."""
     if (product := properties.get("product")) != "Sybline":
         raise UnsupportedBrokerError(f"this application is set up for Sybline, but its broker is {product}")
-    if not properties["capabilities"].get(RESUME_CAPABILITY):
-        raise UnsupportedBrokerError(TOO_OLD)
+    if not properties["capabilities"].get(RESUME_CAPABILITY):  # It is the newest, so it stands for all the others.
+        raise UnsupportedBrokerError(_TOO_OLD)
 
 
 def read_history_ms(history: object) -> int | None:
@@ -48,14 +46,8 @@ def read_history_ms(history: object) -> int | None:
     return history_ms
 
 
-def job_defaults_arguments(
-    queue: str, history_ms: int | None, properties: Mapping[str, Any], request: LimitsRequest | None = None
-) -> dict[str, object]:
-    """Return the arguments of the passive declaration that asks for the job defaults, given the server's properties.
-
-    Raises:
-        UnsupportedBrokerError: the member would ignore the limits.
-    """
+def job_defaults_arguments(history_ms: int | None, request: LimitsRequest | None = None) -> dict[str, object]:
+    """Return the arguments of the passive declaration that asks for the job defaults."""
     arguments: dict[str, object] = {JOB_DEFAULTS_ARGUMENT: True}
     if request is not None:
         arguments |= {JOB_LIMITS_ARGUMENT: dict(request.limits), KEEP_LIMITS_ARGUMENT: request.keeps}

@@ -7,7 +7,7 @@ after the confirm. A nack would use up the job's attempts, and AMQP's has no del
 from collections.abc import Mapping
 from typing import Any, Final
 
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER
+from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RECEIPT_HEADER, RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import DELAY_HEADER, DELIVERY_COUNT_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RETRY_HEADER
 from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.schedule_headers import SCHEDULE_HEADERS
@@ -18,7 +18,10 @@ DELAY_MS_MIN: Final = 1_000
 DELAY_MS_MAX: Final = 60_000
 HOLD_S: Final = 240.0  # For a job whose copy cannot be sent. Five such attempts outlast the wait of the copies.
 # These are true of one delivery or publish only. `CC` would route the copy to further queues.
-_NOT_COPIED: Final = {*SCHEDULE_HEADERS, DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, RETURN_DUPLICATE_HEADER, "CC"}
+_NOT_COPIED: Final = {
+    *SCHEDULE_HEADERS,
+    *(DELIVERY_COUNT_HEADER, LAST_ATTEMPT_HEADER, RECEIPT_HEADER, RETURN_DUPLICATE_HEADER, "CC"),
+}
 
 
 def headers_of_copy(headers: Mapping[str, Any], error: str) -> dict[str, Any] | None:
@@ -33,10 +36,15 @@ def headers_of_copy(headers: Mapping[str, Any], error: str) -> dict[str, Any] | 
     if waited_ms >= WAIT_MS:
         return None
     delay_ms = min(waited_ms + DELAY_MS_MIN, DELAY_MS_MAX)  # It doubles.
-    copied = {name: value for name, value in headers.items() if name not in _NOT_COPIED}
-    copied |= {DELAY_HEADER: delay_ms, WAITED_HEADER: waited_ms + delay_ms}
-    if UNIQUE_KEY_HEADER in copied:
-        copied[UNIQUE_RETRY_HEADER] = True
+    copied = copy_headers(headers, delay_ms) | {WAITED_HEADER: waited_ms + delay_ms}
     if error:
         copied[ERROR_HEADER] = error
+    return copied
+
+
+def copy_headers(headers: Mapping[str, Any], delay_ms: int) -> dict[str, Any]:
+    """Return the headers with which a delayed copy takes the place of a delivered job."""
+    copied = {name: value for name, value in headers.items() if name not in _NOT_COPIED} | {DELAY_HEADER: delay_ms}
+    if UNIQUE_KEY_HEADER in copied:
+        copied[UNIQUE_RETRY_HEADER] = True
     return copied

@@ -19,7 +19,6 @@ from greenlet import greenlet
 from kombu import Exchange, Queue
 from kombu.exceptions import InconsistencyError, OperationalError
 
-from sybline import PublishError
 from sybline.celery import batch
 from sybline.celery.application.senders import pipeline
 from sybline.celery.application.senders.outgoing import OutgoingTask
@@ -30,7 +29,6 @@ from tests.support.python_client import connect
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
-both_transports = pytest.mark.parametrize("scheme", ["amqp", "sybline"])
 UNCONFIRMED_MAX = 200
 NACKED = MessageNacked, OperationalError  # The latter from kombu 5.7 on.
 
@@ -38,9 +36,9 @@ NACKED = MessageNacked, OperationalError  # The latter from kombu 5.7 on.
 def job(number): ...
 
 
-async def run(program: Callable[..., None], scheme: str = "amqp", *, room: int = 10_000, **settings: Any) -> None:
+async def run(program: Callable[..., None], *, room: int = 10_000, **settings: Any) -> None:
     def in_thread() -> None:
-        with connected_app(url_of(amqp, scheme), **settings) as app:
+        with connected_app(url_of(amqp), **settings) as app:
             program(app, amqp.api.log)
 
     async with serving_amqp() as amqp:
@@ -53,8 +51,7 @@ def stored_numbers(app: Any) -> list[int]:
     return [int(each["argsrepr"].strip("([,])")) for each in take_all(app)]
 
 
-@both_transports
-async def test_group_keeps_order_tenants_keys_and_countdowns(scheme: str) -> None:
+async def test_group_keeps_order_tenants_keys_and_countdowns() -> None:
     def program(app, log) -> None:
         task = app.task(job, shared=False, unique=True, tenant=lambda number: "acme")
         results = group(*map(task.s, (3, 1, 3, 2)), task.s(9).set(countdown=600)).delay().results
@@ -64,7 +61,7 @@ async def test_group_keeps_order_tenants_keys_and_countdowns(scheme: str) -> Non
             (results[at].id, "acme") for at in (0, 1, 3)
         ]
 
-    await run(program, scheme, backend="cache+memory://")
+    await run(program, backend="cache+memory://")
 
 
 @pytest.mark.parametrize(
@@ -100,17 +97,16 @@ async def test_batch_of_large_tasks_stops_at_4_mib_and_at_its_timeout() -> None:
         await run(program)
 
 
-@both_transports
-async def test_report_names_what_a_full_queue_has_rejected(scheme: str) -> None:
+async def test_report_names_what_a_full_queue_has_rejected() -> None:
     def program(app, _log) -> None:
-        with pytest.raises((*NACKED, PublishError)), batch(app) as report:
+        with pytest.raises(NACKED), batch(app) as report:
             _ = [app.send_task("job", [number]) for number in range(1000)]
         assert stored_numbers(app) == list(range(5))
         assert (report.stored, report.unconfirmed) == (5, [])
         assert [each.position for each in report.rejected] == list(range(5, report.sent))
         assert 5 < report.sent <= 5 + UNCONFIRMED_MAX
 
-    await run(program, scheme, room=5)
+    await run(program, room=5)
 
 
 async def test_single_call_says_why_it_was_rejected() -> None:
@@ -122,8 +118,7 @@ async def test_single_call_says_why_it_was_rejected() -> None:
     await run(program, room=1)
 
 
-@both_transports
-async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory(scheme: str) -> None:
+async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory() -> None:
     def send_and_fail(app) -> None:
         for number in range(500):
             app.send_task("counted", [number])
@@ -137,12 +132,11 @@ async def test_tasks_before_an_exception_are_stored_and_few_stay_in_memory(schem
         assert report.stored == log.machine.queue("celery").ready == 500
         assert raised.value.args[0] <= UNCONFIRMED_MAX
 
-    await run(program, scheme)
+    await run(program)
 
 
 @pytest.mark.parametrize("backend", ["rpc://", "cache+memory://"])
-@both_transports
-async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_task(backend: str, scheme: str) -> None:
+async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_task(backend: str) -> None:
     def program(app, _log) -> None:
         task = app.task(job, shared=False, unique=True)
         with batch(app):
@@ -150,11 +144,11 @@ async def test_waiting_inside_a_batch_ends_for_a_duplicate_and_for_a_rejected_ta
             for wrap in (lambda each: AsyncResult(each.id, app=app), lambda each: ResultSet([each], app=app)):
                 with pytest.raises(TaskRevokedError):
                     wrap(task.delay(1)).get(timeout=HANG_S)
-        with pytest.raises((*NACKED, PublishError)) as raised, batch(app):
+        with pytest.raises(NACKED) as raised, batch(app):
             task.delay(2).get(timeout=HANG_S)
-        assert ("get" if scheme == "amqp" else "delay") in [each.name for each in raised.traceback]
+        assert "get" in [each.name for each in raised.traceback]
 
-    await run(program, scheme, room=1, backend=backend)
+    await run(program, room=1, backend=backend)
 
 
 async def test_threads_and_greenlets_do_not_join_even_with_a_copy_of_the_context() -> None:

@@ -6,36 +6,23 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from celery import Task, beat, signals
+from celery import Task, beat, signals, uuid
 from celery.schedules import crontab, schedule
 from kombu import pools
 
 from sybline.celery.application.senders.pipeline import Pipeline
 from sybline.celery.beat import scheduler as scheduler_module
-from sybline.jobs import schedule_headers
-from sybline.state_machine import versions
-from sybline.state_machine.commands import RaiseVersion
 from sybline.v1.queues_pb2 import ConfigureScheduleRequest, ForgetScheduleRequest
 from tests.support.admin_cli import ask
+from tests.support.celery_apps import take_all
 from tests.support.clocked_beats import START_MS, Beats, serving_beats
 from tests.support.python_client import connect
 from tests.support.schedules import occurrence
 
-OVER_GRPC = [pytest.param(each, marks=pytest.mark.slow) for each in (("sybline",), ("sybline", 8))]
-
-
-@pytest.fixture(params=[("amqp",), ("amqp", 8), *OVER_GRPC], ids=str)
-async def beats(request, monkeypatch):
-    if 8 not in request.param:  # Times must come from fields. The member has already built its texts.
-        for each in ("CLUSTER_TIME_TEXT", "LAST_RUN_TEXT"):
-            monkeypatch.delattr(schedule_headers, each)
-    async with serving_beats(*request.param) as made:
-        yield made
-
 
 @pytest.fixture
-async def claiming():
-    async with serving_beats("amqp") as made:
+async def beats():
+    async with serving_beats() as made:
         yield made
 
 
@@ -54,12 +41,12 @@ async def test_outage_ends_with_the_latest_occurrence_and_a_short_interruption_w
     assert (await beats.runs_at(901, beats.start(period=2)), beats.row().last_run_ms) == (5, START_MS + 900_000)
 
 
-async def test_occurrence_of_a_debounced_task_is_ready_at_once(claiming):
+async def test_occurrence_of_a_debounced_task_is_ready_at_once(beats):
     def job(): ...
 
-    (running := claiming.start()).app.task(job, name="job", shared=False, debounce="1h")
-    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 1]
-    assert claiming.api.log.machine.queue("celery").ready == 1
+    (running := beats.start()).app.task(job, name="job", shared=False, debounce="1h")
+    assert [await beats.runs_at(each, running) for each in (10, 60)] == [0, 1]
+    assert beats.api.log.machine.queue("celery").ready == 1
 
 
 async def test_occurrence_is_caught_up_until_the_deadline(beats):
@@ -120,7 +107,7 @@ async def test_class_with_its_own_is_due_goes_on_if_the_broker_returns_to_an_old
     running = beats.start(Own(100))
     assert [await beats.runs_at(each, running) for each in (10, 111)] == [0, 1]
     await ask(beats.api.address, "Queues.ForgetSchedule", ForgetScheduleRequest(name="celery", schedule="job"))
-    async with connect(beats.api) as broker:  # As a backup of release 0.8.0 has it.
+    async with connect(beats.api) as broker:  # As a restored backup may have it.
         await broker.publish("celery", b"-", headers=occurrence(0, name="job", **{"last-run": START_MS}))
     assert [await beats.runs_at(each, running) for each in (300, 350, 401)] == [2, 2, 3]
 
@@ -151,12 +138,12 @@ async def test_run_that_a_class_reports_only_once_is_sent_until_it_is_confirmed(
     assert await beats.runs_at(9, running) == 2
 
 
-async def test_latest_run_is_sent_after_any_outage_and_a_run_that_is_given_up_is_logged(claiming, caplog):
+async def test_latest_run_is_sent_after_any_outage_and_a_run_that_is_given_up_is_logged(beats, caplog):
     month_s = 3_000_000
-    assert [await claiming.runs_at(each, claiming.start(month_s)) for each in (10, 3 * month_s - 10)] == [0, 1]
+    assert [await beats.runs_at(each, beats.start(month_s)) for each in (10, 3 * month_s - 10)] == [0, 1]
     assert "Giving up the runs of job" in caplog.text
-    assert await claiming.runs_at(3 * month_s + 70, claiming.start(month_s, beat_cron_starting_deadline=60)) == 1
-    assert (claiming.row().status(START_MS), "past beat_cron_starting" in caplog.text) == ("missed", True)
+    assert await beats.runs_at(3 * month_s + 70, beats.start(month_s, beat_cron_starting_deadline=60)) == 1
+    assert (beats.row().status(START_MS), "past beat_cron_starting" in caplog.text) == ("missed", True)
 
 
 class Killed(BaseException):
@@ -192,21 +179,21 @@ async def test_several_tasks_of_an_occurrence_are_enqueued_once(beats):
 
 
 @pytest.mark.parametrize("killed_at", "abc")
-async def test_another_scheduler_sends_what_a_killed_one_has_not(claiming, killed_at):
-    await claiming.runs_at(1, killed := claiming.start(10, kind=Several))
+async def test_another_scheduler_sends_what_a_killed_one_has_not(beats, killed_at):
+    await beats.runs_at(1, killed := beats.start(10, kind=Several))
     killed.killed_at = killed_at
     with pytest.raises(Killed):
-        await claiming.runs_at(10, killed)
-    await claiming.runs_at(25, other := claiming.start(10, kind=Several))
+        await beats.runs_at(10, killed)
+    await beats.runs_at(25, other := beats.start(10, kind=Several))
     assert other.applied == 0
-    await claiming.runs_at(35, other)
-    assert (await customers_in_queue(claiming), claiming.row().gaps) == ("abc" * 3, 0)
+    await beats.runs_at(35, other)
+    assert (await customers_in_queue(beats), beats.row().gaps) == ("abc" * 3, 0)
 
 
-async def test_another_scheduler_takes_over_from_one_whose_code_keeps_raising(claiming):
-    both = broken, _ = claiming.start(kind=Several), claiming.start(kind=Several)
+async def test_another_scheduler_takes_over_from_one_whose_code_keeps_raising(beats):
+    both = broken, _ = beats.start(kind=Several), beats.start(kind=Several)
     broken.customers = None
-    assert [await claiming.runs_at(each, *both) for each in (10, 60, 70, 79, 81, 90)] == [0, 0, 0, 0, 3, 3]
+    assert [await beats.runs_at(each, *both) for each in (10, 60, 70, 79, 81, 90)] == [0, 0, 0, 0, 3, 3]
     assert broken.applied == 1
 
 
@@ -221,52 +208,52 @@ async def test_code_that_raises_after_it_has_sent_holds_back_no_later_run(beats,
     assert "no metrics" in caplog.text
 
 
-async def test_only_scheduler_repeats_code_that_has_raised(claiming):
-    (running := claiming.start(kind=Several)).customers = None
-    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 0]
+async def test_only_scheduler_repeats_code_that_has_raised(beats):
+    (running := beats.start(kind=Several)).customers = None
+    assert [await beats.runs_at(each, running) for each in (10, 60)] == [0, 0]
     running.customers = "abc"
-    assert await claiming.runs_at(90, running) == 3
+    assert await beats.runs_at(90, running) == 3
 
 
-async def test_tasks_that_a_full_queue_has_rejected_follow_the_others(claiming):
-    await claiming.runs_at(10, running := claiming.start(kind=Several))
-    async with connect(claiming.api) as broker:
+async def test_tasks_that_a_full_queue_has_rejected_follow_the_others(beats):
+    await beats.runs_at(10, running := beats.start(kind=Several))
+    async with connect(beats.api) as broker:
         await broker.update_queue("celery", max_messages=1)
-        assert ([await claiming.runs_at(each, running) for each in (60, 65)], running.applied) == ([1, 1], 1)
+        assert ([await beats.runs_at(each, running) for each in (60, 65)], running.applied) == ([1, 1], 1)
         await broker.update_queue("celery", max_messages=10)
-    await claiming.runs_at(70, running)
-    assert await customers_in_queue(claiming) == "abc"
+    await beats.runs_at(70, running)
+    assert await customers_in_queue(beats) == "abc"
 
 
-async def test_occurrence_without_a_task_is_applied_once_and_listed_as_skipping(claiming):
-    one, other = claiming.start(kind=Several), claiming.start(kind=Several)
+async def test_occurrence_without_a_task_is_applied_once_and_listed_as_skipping(beats):
+    one, other = beats.start(kind=Several), beats.start(kind=Several)
     one.customers = other.customers = ""
-    assert [await claiming.runs_at(each, one, other) for each in (10, 60, 90)] == [0, 0, 0]
-    assert (one.applied + other.applied, claiming.row().status(START_MS)) == (1, "skipping")
+    assert [await beats.runs_at(each, one, other) for each in (10, 60, 90)] == [0, 0, 0]
+    assert (one.applied + other.applied, beats.row().status(START_MS)) == (1, "skipping")
 
 
-async def test_removed_entry_is_not_overdue_in_the_queue_that_its_code_has_chosen(claiming):
+async def test_removed_entry_is_not_overdue_in_the_queue_that_its_code_has_chosen(beats):
     class Rerouting(beat.Scheduler):
         def apply_entry(self, entry, producer=None):
             self.send_task(entry.task, producer=producer, queue="other")
 
-    await claiming.runs_at(10, running := claiming.start(kind=Rerouting))
-    await claiming.runs_at(60, running)
-    assert claiming.row().status(START_MS + 600_000) == "overdue"
+    await beats.runs_at(10, running := beats.start(kind=Rerouting))
+    await beats.runs_at(60, running)
+    assert beats.row().status(START_MS + 600_000) == "overdue"
     running.schedule.clear()
-    await claiming.runs_at(70, running)
-    rows = claiming.row(), claiming.row("other")
+    await beats.runs_at(70, running)
+    rows = beats.row(), beats.row("other")
     assert [(each.runs, each.status(START_MS + 600_000)) for each in rows] == [(1, "no_next_run")] * 2
 
 
-async def test_is_due_of_a_subclass_can_hold_back_a_run(claiming):
-    (running := claiming.start(kind=Several)).is_open = False
-    assert [await claiming.runs_at(each, running) for each in (10, 60, 80)] == [0, 0, 0]
+async def test_is_due_of_a_subclass_can_hold_back_a_run(beats):
+    (running := beats.start(kind=Several)).is_open = False
+    assert [await beats.runs_at(each, running) for each in (10, 60, 80)] == [0, 0, 0]
     running.is_open = True
-    assert await claiming.runs_at(90, running) == 3
+    assert await beats.runs_at(90, running) == 3
 
 
-async def test_code_of_a_task_runs_only_for_an_occurrence_that_is_enqueued(claiming):
+async def test_code_of_a_task_runs_only_for_an_occurrence_that_is_enqueued(beats):
     class Locking(Task):
         def apply_async(self, *values, **options):
             locks.append(self)
@@ -275,30 +262,30 @@ async def test_code_of_a_task_runs_only_for_an_occurrence_that_is_enqueued(claim
     def job():
         pass
 
-    locks, both = [], (claiming.start(), claiming.start())
+    locks, both = [], (beats.start(), beats.start())
     for each in both:
         each.app.task(name="job", base=Locking, shared=False)(job)
-    assert [await claiming.runs_at(each, *both) for each in (10, 60)] == [0, 1]
-    async with connect(claiming.api) as broker:  # A scheduler of 0.8.0 is first.
-        await claiming.runs_at(120)
+    assert [await beats.runs_at(each, *both) for each in (10, 60)] == [0, 1]
+    async with connect(beats.api) as broker:  # A scheduler without claims is first.
+        await beats.runs_at(120)
         await broker.publish("celery", b"-", headers=occurrence(START_MS + 120_000, START_MS + 180_000, name="job"))
-    assert await claiming.runs_at(120, *both) == 2
+    assert await beats.runs_at(120, *both) == 2
     pause = ConfigureScheduleRequest(name="celery", schedule="job", paused=True)
-    await ask(claiming.api.address, "Queues.ConfigureSchedule", pause)
-    assert (await claiming.runs_at(180, *both), len(locks), claiming.row().skipped) == (2, 1, 1)
+    await ask(beats.api.address, "Queues.ConfigureSchedule", pause)
+    assert (await beats.runs_at(180, *both), len(locks), beats.row().skipped) == (2, 1, 1)
 
 
-async def test_applications_with_other_entries_do_not_block_each_other(claiming):
-    both = claiming.start(), claiming.start(name="other")
-    assert [await claiming.runs_at(each, *both) for each in (10, 60)] == [0, 2]
+async def test_applications_with_other_entries_do_not_block_each_other(beats):
+    both = beats.start(), beats.start(name="other")
+    assert [await beats.runs_at(each, *both) for each in (10, 60)] == [0, 2]
 
 
-async def test_due_entries_are_sent_in_one_cyclic_order_so_that_schedulers_rarely_meet(claiming):
-    (running := claiming.start()).schedule.clear()
+async def test_due_entries_are_sent_in_one_cyclic_order_so_that_schedulers_rarely_meet(beats):
+    (running := beats.start()).schedule.clear()
     for name in "cadbe":
         running.add(name=name, task="job", schedule=60, options={"headers": {"customer": name}})
-    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 5]
-    assert await customers_in_queue(claiming) in "abcde" * 2
+    assert [await beats.runs_at(each, running) for each in (10, 60)] == [0, 5]
+    assert await customers_in_queue(beats) in "abcde" * 2
 
 
 def start_batching(beats, monkeypatch):
@@ -315,12 +302,12 @@ async def test_batch_sends_each_entry_once(beats, monkeypatch, caplog):
     monkeypatch.setattr(scheduler_module, "open_batch", opened := Mock(wraps=scheduler_module.open_batch))
     both = start_batching(beats, monkeypatch), start_batching(beats, monkeypatch)
     assert [await beats.runs_at(each, *both) for each in (10, 60, 90, 120)] == [0, 5, 5, 10]
-    assert (opened.called, "one by one" in caplog.text) == (both[0].has_claims, False)
+    assert (opened.called, "one by one" in caplog.text) == (True, False)
 
 
 @pytest.mark.parametrize("has_arrived", [False, True])
 @pytest.mark.parametrize("lost", [0, 2, 4])
-async def test_unconfirmed_task_of_a_batch_is_enqueued_once(claiming, monkeypatch, lost, has_arrived):
+async def test_unconfirmed_task_of_a_batch_is_enqueued_once(beats, monkeypatch, lost, has_arrived):
     write, numbers = Pipeline._write, itertools.count()
 
     def lose_connection(pipeline, channel, task):
@@ -331,50 +318,52 @@ async def test_unconfirmed_task_of_a_batch_is_enqueued_once(claiming, monkeypatc
             channel.connection.sock.shutdown(socket.SHUT_RDWR)
 
     monkeypatch.setattr(Pipeline, "_write", lose_connection)
-    running = start_batching(claiming, monkeypatch)
-    assert [await claiming.runs_at(each, running) for each in (10, 60, 61)][-1] == 5
-    assert (sorted(await customers_in_queue(claiming)), next(numbers) > lost) == (list("abcde"), True)
+    running = start_batching(beats, monkeypatch)
+    assert [await beats.runs_at(each, running) for each in (10, 60, 61)][-1] == 5
+    assert (sorted(await customers_in_queue(beats)), next(numbers) > lost) == (list("abcde"), True)
 
 
-async def test_rejected_task_of_a_batch_holds_back_no_other(claiming, monkeypatch, caplog):
-    running = start_batching(claiming, monkeypatch)
+async def test_rejected_task_of_a_batch_holds_back_no_other(beats, monkeypatch, caplog):
+    running = start_batching(beats, monkeypatch)
     (options := running.schedule["c"].options)["headers"]["x-sybline-catch-up"] = "invalid"
-    assert [await claiming.runs_at(each, running) for each in (10, 60, 61)][-1] == 4
+    assert [await beats.runs_at(each, running) for each in (10, 60, 61)][-1] == 4
     del options["headers"]["x-sybline-catch-up"]
-    assert (await claiming.runs_at(65, running), "one by one" in caplog.text) == (5, True)
+    assert (await beats.runs_at(65, running), "one by one" in caplog.text) == (5, True)
 
 
-async def test_invalid_entry_of_a_batch_skips_no_other(claiming, monkeypatch):
-    (running := start_batching(claiming, monkeypatch)).schedule["b"].options["headers"]["weights"] = {1: "a"}
-    assert [await claiming.runs_at(each, running) for each in (10, 60, 120)] == [0, 4, 8]
+async def test_invalid_entry_of_a_batch_skips_no_other(beats, monkeypatch):
+    (running := start_batching(beats, monkeypatch)).schedule["b"].options["headers"]["weights"] = {1: "a"}
+    assert [await beats.runs_at(each, running) for each in (10, 60, 120)] == [0, 4, 8]
 
 
-async def test_task_that_a_receiver_sends_during_a_batch_is_stored_when_its_call_returns(claiming, monkeypatch):
+async def test_task_that_a_receiver_sends_during_a_batch_is_stored_when_its_call_returns(beats, monkeypatch):
     def audit(**_):
         running.app.send_task("audit", queue="audit")
-        stored.append(claiming.api.log.machine.queue("audit").ready)
+        stored.append(beats.api.log.machine.queue("audit").ready)
 
-    running, stored = start_batching(claiming, monkeypatch), []
+    running, stored = start_batching(beats, monkeypatch), []
     signals.after_task_publish.connect(audit, sender="job")
-    claiming.callback(signals.after_task_publish.disconnect, audit, sender="job")
-    claiming.callback(pools.reset)
-    assert [await claiming.runs_at(each, running) for each in (10, 60)] == [0, 5]
+    beats.callback(signals.after_task_publish.disconnect, audit, sender="job")
+    beats.callback(pools.reset)
+    assert [await beats.runs_at(each, running) for each in (10, 60)] == [0, 5]
     assert stored == [1, 2, 3, 4, 5]
 
 
-async def test_running_schedulers_begin_to_claim_when_the_cluster_is_upgraded():
-    async with serving_beats("amqp", 8) as beats:
-        one, other = beats.start(kind=Several), beats.start(kind=Several)
-        assert [await beats.runs_at(each, one, other) for each in (10, 60)] == [0, 3]
-        beats.api.log.apply(RaiseVersion(versions.SCHEDULE_CLAIMS))
-        one.applied = other.applied = 0
-        assert (await beats.runs_at(120, one, other), one.applied + other.applied) == (6, 1)
-
-
 @pytest.mark.parametrize(("period", "runs"), [(3_600, 1), (crontab(minute=0), 0)])
-async def test_deadline_can_be_limited_to_crontabs_as_in_plain_celery(claiming, period, runs):
-    running = claiming.start(period, beat_cron_starting_deadline=60, sybline_deadline_only_for_crontabs=True)
-    assert [await claiming.runs_at(each, running) for each in (10, 4_000)] == [0, runs]
+async def test_deadline_can_be_limited_to_crontabs_as_in_plain_celery(beats, period, runs):
+    running = beats.start(period, beat_cron_starting_deadline=60, sybline_deadline_only_for_crontabs=True)
+    assert [await beats.runs_at(each, running) for each in (10, 4_000)] == [0, runs]
+
+
+@pytest.mark.parametrize("period", [60, crontab(), Own(60)], ids=["interval", "crontab", "own is_due"])
+def test_scheduler_on_the_memory_transport_sends_each_occurrence_once(period):
+    with Beats(None, "memory://") as beats:
+        running, sent = beats.start(period, task_default_queue=uuid()), []
+        for beats.now_s in (1, 30, 62, 90, 123, 150, 184, 245, 250, 306):
+            for _ in range(3):
+                running.tick()
+            sent.append(len(take_all(running.app)))
+    assert sent == [0, 0, 1, 0, 1, 0, 1, 1, 0, 1]
 
 
 def test_stop_signal_during_a_step_is_not_taken_for_a_lost_connection():

@@ -52,7 +52,7 @@ async def site(_django, monkeypatch):
     with database.schema_editor() as editor:
         for model in apps.get_models():
             editor.create_model(model)
-    async with serving_beats("amqp") as beats:
+    async with serving_beats() as beats:
         beats.add, beats.models, beats.database, beats.stock = add, models, database, schedulers.DatabaseScheduler
         yield beats
     database.connection.close()

@@ -1,4 +1,4 @@
-"""A worker's task events: how many messages and commits they take."""
+"""A worker's task events: how many messages they take."""
 
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -7,11 +7,9 @@ import pytest
 from celery import Celery
 from celery.concurrency import solo
 from celery.worker.consumer import Consumer
-from kombu import Connection, Exchange, Producer, Queue
+from kombu import Connection
 
 from sybline.celery import events
-from tests.support.api_server import Api
-from tests.unit.broker.celery.kombu_programs import receive, use
 
 
 class Worker(events.EventBatching, Consumer):
@@ -71,18 +69,3 @@ def test_solo_worker_flushes_its_events_as_celery_does(monkeypatch: pytest.Monke
     worker = Worker(monkeypatch, object.__new__(solo.TaskPool))
     worker.turn(1.0, "a")
     assert worker.turn(1.01, "b") == [["a"], ["b"]]
-
-
-async def test_message_for_keys_and_patterns_of_a_topic_exchange_takes_one_log_entry(api: Api) -> None:
-    exchange = Exchange("celeryev", "topic")
-    queues = [Queue(f"q{number}", exchange, key) for number, key in enumerate(("task.multi", "#", "task.*"))]
-
-    def program(connection: Connection) -> None:
-        producer = Producer(connection, exchange, "task.multi")
-        producer.publish(1, declare=[*queues])  # The client learns that the cluster has exchanges.
-        before = api.log.status().applied_index
-        producer.publish(2)
-        assert api.log.status().applied_index == before + 1
-        assert [receive(connection, queue, 2) for queue in queues] == [[1, 2]] * 3
-
-    await use(api, program)

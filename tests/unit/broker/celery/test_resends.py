@@ -1,7 +1,6 @@
 """A task whose confirm is lost is stored once, and gets the answer of its first attempt."""
 
 import asyncio
-import math
 import os
 import random
 import subprocess
@@ -89,16 +88,6 @@ async def test_hook_of_dramatiq_may_publish_on_the_channel_of_the_job() -> None:
     await run_sender(program, "dramatiq")
 
 
-async def test_retry_after_the_timeout_of_the_grpc_transport_is_stored_once() -> None:
-    def program(scene: Scene) -> None:
-        scene.send(1)
-        scene.proxies[0].hung_below = math.inf
-        scene.task.apply_async([2], retry_policy={"max_retries": 50})
-        assert scene.stored == 2
-
-    await run_sender(program, "sybline", timeout=1)
-
-
 async def test_group_through_many_breaks_revokes_only_its_real_duplicates() -> None:
     print("SEED", seed := int(os.environ.get("SEED") or random.randrange(1 << 30)))
     chance = random.Random(seed)
@@ -140,34 +129,7 @@ async def test_error_for_a_full_queue_names_its_limit(kind: str) -> None:
     await run_sender(program, kind)
 
 
-@pytest.mark.parametrize("kind", ["amqp", "dramatiq"])
-async def test_connection_from_before_an_upgrade_resends_without_a_copy(kind: str, monkeypatch) -> None:
-    monkeypatch.setattr("sybline.client.job_capabilities._ASK_EVERY_S", 0)
-    loop = asyncio.get_running_loop()
-
-    async def upgrade(scene: Scene) -> None:
-        scene.amqp.api.raise_version(10)
-
-    def program(scene: Scene) -> None:
-        scene.send(1)
-        asyncio.run_coroutine_threadsafe(upgrade(scene), loop).result(HANG_S)
-        left = lose_once(scene)
-        scene.send(2)
-        assert (scene.stored, left) == (2, [])
-
-    await run_sender(program, kind, version=9)
-
-
-async def test_older_members_revoke_no_resent_task() -> None:
-    def program(scene: Scene) -> None:
-        lose_once(scene)
-        assert {each.state for each in group(list(map(scene.task.s, range(20))))().results} == {"PENDING"}
-
-    await run_sender(program, unique=True, version=9)
-
-
-@pytest.mark.parametrize("version", [9, 10])
-async def test_resent_part_of_a_chord_is_stored_once_and_shows_a_tracers_late_header(version: int) -> None:
+async def test_resent_part_of_a_chord_is_stored_once_and_shows_a_tracers_late_header() -> None:
     publish = Producer.publish
 
     def publish_traced(self, body, headers, **options):
@@ -179,9 +141,8 @@ async def test_resent_part_of_a_chord_is_stored_once_and_shows_a_tracers_late_he
             chord([scene.task.s(each).set(headers={"own": 1}) for each in range(20)], scene.task.s())()
         stored = take_all(scene.app)
         assert [Context(each).headers for each in stored] == [{"own": 1, "trace": "1"}] * 20
-        assert ("x-deduplication-header" in stored[0]) == (version == 9)
 
-    await run_sender(program, version=version)
+    await run_sender(program)
 
 
 async def test_forked_children_neither_repeat_nor_hide_tasks_of_their_parent() -> None:

@@ -6,7 +6,6 @@ from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
 from unittest.mock import Mock
-from urllib.parse import quote
 
 import pytest
 from amqp import Message
@@ -16,12 +15,12 @@ from kombu.exceptions import EncodeError
 
 import sybline.celery
 from sybline.celery.revocations import records
-from sybline.celery.revocations.stream import open_stream
+from sybline.celery.revocations.stream import RevocationStream
 from sybline.celery.revocations.worker import RevokedTasks
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Publish
 from tests.support.celery_apps import connected_app
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.cluster import Cluster
 from tests.support.waiting import HANG_S, wait_for
 from tests.unit.broker.state_machine.releases.script import ReplicatedScript
 
@@ -33,7 +32,7 @@ def test_reader_resumes_at_its_offset_unless_the_stream_is_shorter(tmp_path: Pat
     def read(offset: int) -> list[str]:
         found: list[bytes] = []
         with app.connection_for_read() as connection:
-            open_stream(app, connection).catch_up(found.append, offset)
+            RevocationStream(app, connection).catch_up(found.append, offset)
         return [key.strip('"') for each in found for key in records.decode_record(each)[0]]
 
     with Cluster(tmp_path, members=1, amqp=True) as cluster, connected_app(cluster.amqp_url(1)) as app:
@@ -56,7 +55,7 @@ def test_revocation_and_task_are_dated_by_one_clock(tmp_path: Path, monkeypatch:
         app.send_task("report", queue="reports").revoke()
         found: list[bytes] = []
         with app.connection_for_read() as connection:
-            open_stream(app, connection).catch_up(found.append, 0)
+            RevocationStream(app, connection).catch_up(found.append, 0)
             sent_s = connection.channel().basic_get("reports").properties["timestamp"]
     assert 0 <= records.decode_record(*found)[1] - sent_s < HANG_S
 
@@ -97,12 +96,10 @@ def test_invalid_reach_is_rejected(reach) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-def test_record_counts_only_on_its_route_and_with_the_date_of_its_storing(tmp_path: Path, scheme: str) -> None:
+def test_record_counts_only_on_its_route_and_with_the_date_of_its_storing(tmp_path: Path) -> None:
     with Cluster(tmp_path, members=1, amqp=True) as cluster, ExitStack() as stack:
         asyncio.run(cluster.start_and_wait())
-        grpc_url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}"
-        app = stack.enter_context(connected_app(cluster.amqp_url(1) if scheme == "amqp" else grpc_url))
+        app = stack.enter_context(connected_app(cluster.amqp_url(1)))
         app.control.revoke("first")
         channel = stack.enter_context(Connection(cluster.amqp_url(1))).channel()
         app.control.mailbox.reply_exchange(channel).declare()
@@ -114,8 +111,7 @@ def test_record_counts_only_on_its_route_and_with_the_date_of_its_storing(tmp_pa
             channel.basic_publish(Message(f'99999999999\n"{key}"'.encode()), exchange, key)
         asyncio.run(wait_for(lambda: channel.queue_declare(STREAM, passive=True).message_count == 4, what="records"))
         app.now, found = Mock(return_value=app.now() + timedelta(days=1)), list[bytes]()
-        stream = open_stream(app, stack.enter_context(app.connection_for_read()))
-        stack.callback(stream.close)
+        stream = RevocationStream(app, stack.enter_context(app.connection_for_read()))
         stream.catch_up(found.append, 0)
     [(first, first_s), (second, second_s)] = map(records.decode_record, found)
     assert (first, second, second_s) == (['"first"'], ['"revoked"'], pytest.approx(first_s, abs=HANG_S))

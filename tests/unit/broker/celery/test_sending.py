@@ -109,10 +109,9 @@ def test_task_whose_own_arguments_make_no_key_still_sends_itself(app) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_next_page_is_stored_while_a_worker_without_setup_holds_the_key(scheme: str) -> None:
+async def test_next_page_is_stored_while_a_worker_without_setup_holds_the_key() -> None:
     def program() -> None:
-        with connected_app(url_of(amqp, scheme)) as app:
+        with connected_app(url_of(amqp)) as app:
 
             @app.task(shared=False, unique=["account"])
             def paging(account, page):
@@ -255,10 +254,9 @@ def test_chord_has_the_first_tenant_that_its_header_names(app, tmp_path) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_expired_task_frees_its_key(scheme: str) -> None:
+async def test_expired_task_frees_its_key() -> None:
     def is_dropped() -> Any:
-        with connected_app(url_of(amqp, scheme)) as app:
+        with connected_app(url_of(amqp)) as app:
             return app.task(sync, shared=False, unique=True).apply_async([1], countdown=100, expires=200).is_duplicate
 
     async with serving_amqp() as amqp:
@@ -295,22 +293,20 @@ def test_event_of_a_received_task_has_the_eta_that_the_broker_has_waited_for(app
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-@pytest.mark.parametrize(("version", "dropped", "kept"), [(9, [True, False], 3), (10, [True, True], 4)])
-async def test_expired_task_frees_its_key_and_stays_for_a_worker_if_the_cluster_can(scheme, version, dropped, kept):
+async def test_expired_task_frees_its_key_and_stays_for_a_worker():
     def send(*, with_chord: bool) -> list[bool]:
-        with connected_app(url_of(amqp, scheme), result_backend="cache+memory://") as app:
+        with connected_app(url_of(amqp), result_backend="cache+memory://") as app:
             task = app.task(sync, shared=False, unique=True, expires=60)
             if with_chord:
                 task.delay(1)
                 chord([task.s(2)], task.s()).delay()
             return [task.delay(each).is_duplicate for each in (1, 2)]
 
-    async with serving_amqp(version=version) as amqp:
-        assert await asyncio.to_thread(send, with_chord=True) == dropped
+    async with serving_amqp() as amqp:
+        assert await asyncio.to_thread(send, with_chord=True) == [True, True]
         amqp.api.log.advance(61)
         assert await asyncio.to_thread(send, with_chord=False) == [False, False]
-        assert amqp.api.log.machine.queue("celery").ready == kept
+        assert amqp.api.log.machine.queue("celery").ready == 4
 
 
 def test_resent_task_that_is_its_own_duplicate_keeps_its_failure(app) -> None:

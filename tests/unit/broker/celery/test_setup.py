@@ -12,12 +12,13 @@ from unittest.mock import Mock
 import dramatiq
 import pytest
 from billiard.einfo import ExceptionInfo
-from celery import Celery
+from celery import Celery, beat, signals
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
 
+from sybline.celery import setup
 from sybline.celery.application.installation import JobWorker
+from sybline.celery.application.options import SetupOptions
 from sybline.celery.application.workers.requests import JobRequest, current_consumer
-from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
 from sybline.jobs.options import JobOptions
@@ -143,7 +144,7 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
     task = app.task(sync, shared=False, throws=throws)
     result = task.apply_async([7], headers={"x-last-attempt": True})
     kind = with_mixin(task.Request, JobRequest)
-    current_consumer.set(Mock(link=AmqpLink()))
+    current_consumer.set(Mock(uses_amqp=True))
     with app.connection() as connection:
         message = connection.default_channel.basic_get("aborted", no_ack=True)
     requeues = []
@@ -160,7 +161,7 @@ def test_aborted_last_attempt_is_a_failure_and_a_dead_letter_despite_throws(erro
 def test_expected_error_that_escapes_celerys_tracer_is_acked() -> None:
     app = new_app(task_default_queue="expected", backend="cache+memory://")
     (task := app.task(sync, shared=False, throws=(KeyError,))).delay(7)
-    current_consumer.set(Mock(link=AmqpLink()))
+    current_consumer.set(Mock(uses_amqp=True))
     with app.connection() as connection:
         message = connection.default_channel.basic_get("expected", no_ack=True)
     request = with_mixin(task.Request, JobRequest)(
@@ -181,14 +182,47 @@ def test_another_broker_is_an_error() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_old_cluster_is_an_error(scheme: str) -> None:
+async def test_old_member_is_an_error() -> None:
     def program(app: Any) -> None:
-        with app.connection() as connection, pytest.raises(UnsupportedBrokerError, match=r"0\.8\.0"):
-            app.send_task("sync", connection=connection)
+        with app.connection() as connection:
+            del connection.connection.server_properties["capabilities"]["sybline.resume"]
+            with pytest.raises(UnsupportedBrokerError, match=r"0\.11\.0 or later"):
+                app.send_task("sync", connection=connection)
 
-    async with serving_amqp(version=7) as amqp:
-        await asyncio.to_thread(program, new_app(url_of(amqp, scheme)))
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program, new_app(url_of(amqp)))
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"broker_url": "sybline://ann:secret@a:2221,b:2221"},
+        {"broker_url": "SYBLINES://a"},
+        {"broker_url": "amqp://a;sybline://b"},
+        {"broker_url": ["amqp://a", "sybline://b"]},
+        {"broker_read_url": "sybline://a"},
+        {"broker_write_url": "sybline://a"},
+        {"broker_transport": "sybline.celery.transport:Transport"},
+    ],
+    ids=str,
+)
+def test_removed_transport_is_an_error_that_names_the_upgrade_step(settings: dict[str, Any]) -> None:
+    setup(app := Celery(set_as_current=False))
+    app.conf.update({"broker_url": "amqp://a", "result_expires": 0} | settings)
+    text = "sybline:// has been removed.*use an amqp:// broker URL"
+    for use in (lambda: app.send_task("sync"), app.WorkController, lambda: app.control.revoke("id")):
+        with pytest.raises(UnsupportedBrokerError, match=text) as raised:
+            use()
+        assert "secret" not in str(raised.value)
+    with pytest.raises(SystemExit, match=text):
+        signals.beat_init.send(sender=beat.Service(app))
+
+
+def test_second_call_of_setup_keeps_the_options_that_it_does_not_name() -> None:
+    setup(app := Celery(set_as_current=False), history="1d", queue_order=["urgent"])
+    setup(app, history=0)
+    assert app.sybline_options == SetupOptions(history_ms=0, queue_order=("urgent",))
+    assert new_app().sybline_options == SetupOptions()
 
 
 @pytest.mark.slow
@@ -227,18 +261,3 @@ def test_members_of_two_enums_have_two_keys() -> None:
 def test_actor_option_in_a_dramatiq_message_is_an_error() -> None:
     with pytest.raises(TypeError, match="unique is an option of the actor"):
         dramatiq.actor(sync, broker=SyblineBroker()).send_with_options(args=("acme",), unique=True)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_worker_at_state_version_8_goes_on_without_a_history_and_without_freeing_keys(scheme, caplog) -> None:
-    def program(app: Any) -> None:
-        with app.connection() as connection:
-            link, channel = link_of(connection), connection.default_channel
-            app.amqp.default_queue(channel).declare()
-            link.set_job_defaults(channel, "celery", 3_600_000)
-            link.free_key(channel, "celery", "k")
-
-    async with serving_amqp(version=8) as amqp:
-        await asyncio.to_thread(program, new_app(url_of(amqp, scheme)))
-    assert "has no job history yet" in caplog.text

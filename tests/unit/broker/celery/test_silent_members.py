@@ -45,8 +45,8 @@ short_limits = pytest.mark.usefixtures("_short_limits")
 
 @slow
 @short_limits
-@pytest.mark.parametrize(("kind", "version"), [*((each, 10) for each in KINDS), ("amqp", 9)])
-async def test_call_succeeds_on_another_member_and_new_connections_avoid_the_silent_one(kind, version) -> None:
+@pytest.mark.parametrize("kind", KINDS)
+async def test_call_succeeds_on_another_member_and_new_connections_avoid_the_silent_one(kind) -> None:
     def program(scene: Scene) -> None:
         scene.send(1)
         first = scene.proxies[0]
@@ -58,9 +58,9 @@ async def test_call_succeeds_on_another_member_and_new_connections_avoid_the_sil
         else:
             with batch(scene.app):
                 scene.send(3)
-        assert (scene.stored, first.accepted) == (3 if version == 10 else 4, accepted)
+        assert (scene.stored, first.accepted) == (3, accepted)
 
-    await run_sender(program, kind, version=version, send_timeout=19)  # It precedes the timeout of `sybline://`.
+    await run_sender(program, kind, send_timeout=19)
 
 
 @slow
@@ -390,13 +390,13 @@ def seconds_until_left(
 
 def test_limits_are_those_of_the_manual(monkeypatch) -> None:
     monkeypatch.setattr(job_failover, "_left_at_s", {})
-    older = job_failover.SilenceWatch("a", None)
+    without_pings = job_failover.SilenceWatch("a", None)
     first, pooled, worker, cut_off = (job_failover.SilenceWatch(name, lambda: None) for name in "aaab")
-    assert [seconds_until_left(each, job_failover.Send()) for each in (first, pooled, older)] == [6, 1, 10]
+    assert [seconds_until_left(each, job_failover.Send()) for each in (first, pooled, without_pings)] == [6, 1, 10]
     assert seconds_until_left(cut_off, job_failover.Send(), has_pongs=True) == 10
     worker.check(3600.0, None)  # Its own process was stopped.
     assert seconds_until_left(worker, None) == 14
-    assert not seconds_until_left(job_failover.SilenceWatch("an older member", None), None)
+    assert not seconds_until_left(job_failover.SilenceWatch("without pings", None), None)
 
 
 @pytest.mark.parametrize("value", [0, -1, True, "soon", math.nan])

@@ -3,13 +3,10 @@
 from unittest.mock import Mock
 
 import pytest
-from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 from sybline.celery.application.defaults import list_voided_guarantees
 from tests.support.celery_apps import new_app
-
-TOPICS = {"task_queues": [Queue("mail", Exchange("events", "topic"))]}
 
 
 @pytest.mark.parametrize(
@@ -23,8 +20,6 @@ TOPICS = {"task_queues": [Queue("mail", Exchange("events", "topic"))]}
         ({"task_protocol": 1}, "may stay PENDING"),
         ({"result_backend": "cache+memory://"}, "the body may start early"),
         ({"task_queues": [Broadcast("all", "everybody")]}, "no dead letters or revocations (everybody)"),
-        (TOPICS | {"broker_url": "sybline://localhost"}, "twice behind a topic exchange (mail)"),
-        (TOPICS, ""),
         ({"result_backend": "redis://localhost"}, ""),
         ({}, ""),
     ],

@@ -1,8 +1,10 @@
-"""Lets the `amqp://` connections of an application with `setup` leave a silent member (ADR-0065)."""
+"""Opens the `amqp://` connections of an application with `setup`, and lets them leave a silent member (ADR-0065)."""
 
 import fcntl
+import logging
 import math
 import os
+import re
 import sys
 import termios
 from collections.abc import Callable
@@ -14,6 +16,7 @@ from typing import Any, Final
 from amqp import spec
 from amqp.exceptions import AMQPError, NotAllowed, RecoverableChannelError, RecoverableConnectionError
 from kombu.exceptions import OperationalError
+from kombu.utils.functional import maybe_list
 from kombu.utils.url import parse_url
 
 from sybline import limits
@@ -23,8 +26,20 @@ from sybline.client.amqp_workers import failover as job_failover
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
 from sybline.client.amqp_workers.resuming import new_client_properties, note_refused_login
 from sybline.client.forks import release_descriptor
+from sybline.jobs.support import UnsupportedBrokerError
 
 _UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
+_UPDATE_SECRET, _UPDATE_SECRET_OK = (10, 70), (10, 71)  # py-amqp lacks these two methods of a connection.
+_TOKEN_POLL_S: Final = 1.0
+_RENEWAL_PAUSE_S: Final = 30.0  # A member rejects overlapping renewals, and a busy worker reads no response.
+_REMOVED_URL: Final = re.compile(r"(^|;)\s*syblines?://", re.IGNORECASE)
+_REMOVED_TRANSPORTS: Final = ("sybline", "sybline.celery.transport:Transport")
+_REMOVED_TEXT: Final = (
+    "Celery's transport sybline:// has been removed. Turn on the cluster's AMQP listener, and use an amqp:// broker "
+    "URL. First stop all workers on sybline://, then start those on amqp:// with sybline.celery.setup, which run the "
+    "queued tasks, and then switch the senders and schedulers"
+)
+log = logging.getLogger(__name__)
 
 
 class BlockedWriteError(TimeoutError):
@@ -34,6 +49,8 @@ class BlockedWriteError(TimeoutError):
 class _MarkedOptions(dict[str, Any]):
     """Marks a connection. kombu's pools and its failover keep no subclass of that, but pass its options on."""
 
+    password: str | Callable[[], str] | None = None  # For the URLs that have none.
+
     def __repr__(self) -> str:  # It is part of a pool's key, so an application without `setup` has another pool.
         return f"setup({super().__repr__()})"
 
@@ -41,11 +58,21 @@ class _MarkedOptions(dict[str, Any]):
         return dict, (dict(self),)
 
 
-def mark(connection: Any) -> Any:
-    """Have a new kombu connection and its clones watched, and return it."""
+def create_watched(create: Callable[..., Any], conf: Any, url: Any = None, **options: Any) -> Any:
+    """Call Celery's `connection_for_read` or `connection_for_write`, and have the connection and its clones watched."""
+    _reject_removed_transport(conf, url)
+    connection = create(url, **options)
     job_failover.read_send_timeout(connection.transport_options.get("send_timeout"))
     connection.transport_options = _MarkedOptions(connection.transport_options)
+    connection.transport_options.password = options.get("password") or conf.broker_password
     return connection
+
+
+def _reject_removed_transport(conf: Any, url: Any) -> None:
+    """Check both directions, because a worker would otherwise fail only when it sends a retry."""
+    urls = [each for given in (url, conf.broker_read_url, conf.broker_write_url) for each in maybe_list(given) or ()]
+    if conf.broker_transport in _REMOVED_TRANSPORTS or any(_REMOVED_URL.search(str(each)) for each in urls):
+        raise UnsupportedBrokerError(_REMOVED_TEXT)
 
 
 def new_send(transport_options: dict[str, Any], *, continues_job: bool = False) -> Send:
@@ -87,10 +114,11 @@ def establish(original: Callable[[], Any], client: Any, *_: Any) -> Any:
     def connect(at: int, limit_s: float) -> Any:
         if (url := urls[addresses[at]]) and addresses[at] != _address(client.hostname, client.port):
             client.switch(url)
+        client.password = client.password or client.transport_options.password  # kombu forgets it at each failover.
         if _is_amqp(client):
             transport = extend(client.transport, _WatchedTransport)
             chosen = with_mixin(type(transport).Connection, WatchedConnection)
-            transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s)
+            transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s, client.password)
         try:
             return original()
         except NotAllowed:
@@ -112,11 +140,14 @@ def _address(host: str | None, port: int | None) -> str:
     return f"{host}" if port in (None, 5671, 5672) else f"{host}:{port}"
 
 
-def _create_connection(chosen: Any, address: str, limit_s: float, **options: Any) -> Any:
+def _create_connection(chosen: Any, address: str, limit_s: float, given: Any, /, **options: Any) -> Any:
     options["connect_timeout"] = shortest(options["connect_timeout"], limit_s)
+    if callable(options["password"]):  # kombu calls it only from 5.7 on.
+        options["password"] = options["password"]()
     options["client_properties"] = {**(options.get("client_properties") or {}), **new_client_properties()}
     connection = chosen(**options)
-    connection.address, connection.process = address, os.getpid()
+    connection.address, connection.process, connection.secret = address, os.getpid(), options["password"]
+    connection.read_token = given if callable(given) else None
     return connection
 
 
@@ -136,6 +167,8 @@ class WatchedConnection(Extension):
 
     address = ""
     process = 0
+    read_token: Callable[[], str] | None = None  # The function in `broker_password`.
+    secret = ""  # The password or token that the member has got last.
     has_just_polled = False  # Set during a publish that closely follows a read.
     is_reopened = False  # A resuming worker owns it. Elsewhere, leaving a member early would fail the caller.
     confirm_channel: Any = None  # That of its pipelines.
@@ -149,7 +182,6 @@ class WatchedConnection(Extension):
     on_open: Any
     on_unblocked: Any
     read_timeout: float | None
-    server_capabilities: dict[str, Any]
     sock: Any
     on_lost: Callable[[], None] | None = None  # If it is set, a successor takes its leases over, and ends its socket.
     _is_lost = False
@@ -158,11 +190,11 @@ class WatchedConnection(Extension):
     _alarm = ""
     _heard = (0, 0)  # The frames that were read, and the bytes that were not, at the last `check_unread`.
     _frames_sent = 0
-    _unheard_s = _unsent_s = 0.0
+    _unheard_s = _unsent_s = _next_renewal_s = 0.0
 
     @cached_property
     def watch(self) -> SilenceWatch:
-        has_pings = PING_CAPABILITY in self.client_properties and self.server_capabilities.get(PING_CAPABILITY)
+        has_pings = PING_CAPABILITY in self.client_properties  # A caller's own connection lacks it.
         watch = SilenceWatch(self.address or self.host, self._inherited.send_heartbeat if has_pings else None)
 
         def set_blocked(is_blocked: bool, callback: Any, *reason: str) -> None:
@@ -177,7 +209,23 @@ class WatchedConnection(Extension):
     def dispatch_method(self, method_sig: tuple[int, int], payload: bytes, content: Any) -> Any:
         if method_sig == spec.Connection.Blocked:  # py-amqp drops the reason, which follows the ids and its length.
             self._alarm = bytes(payload[5:]).decode(errors="replace")
+        if method_sig == _UPDATE_SECRET_OK:
+            return None
         return self._inherited.dispatch_method(method_sig, payload, content)
+
+    def renew_token(self) -> None:
+        """Send the token that a password function returns, if it is new. An expired one would end all leases."""
+        if self.read_token is None or not self.connected or monotonic() < self._next_renewal_s:
+            return
+        self._next_renewal_s = monotonic() + _TOKEN_POLL_S
+        try:
+            token = self.read_token()
+        except Exception as error:  # noqa: BLE001 - the application's function may fail, and the old token still holds
+            log.warning("The function in broker_password has failed, so this worker keeps its token: %r", error)
+            return
+        if token and token != self.secret:
+            self.secret, self._next_renewal_s = token, monotonic() + _RENEWAL_PAUSE_S
+            self._inherited.send_method(_UPDATE_SECRET, "Ss", (token, "renewal"))
 
     @property
     def is_inherited(self) -> bool:

@@ -13,9 +13,9 @@ from sybline.celery.application.senders.sending import extend_sending, has_setup
 from sybline.celery.application.senders.task_options import options_of
 from sybline.celery.application.workers.eta_events import report_etas
 from sybline.celery.application.workers.job_queues import warn_of_unknown_queues
+from sybline.celery.channels import uses_amqp
 from sybline.celery.events import EventBatching
 from sybline.celery.exception_chains import keep_chain
-from sybline.celery.links import link_of
 from sybline.celery.mixins import with_mixin
 from sybline.celery.revocations.sending import extend_control
 
@@ -49,6 +49,7 @@ def _on_beat_init(sender: Any, **_: Any) -> None:
     try:
         from sybline.celery.beat.adapting import adapt_scheduler
 
+        sender.app.connection_for_write()  # This checks the URL. The scheduler would only log an error, and try again.
         adapt_scheduler(sender.scheduler)
     except (ImportError, RuntimeError, TypeError) as error:
         # Celery would only log it, and each scheduler would send every task.
@@ -63,7 +64,7 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     def __init__(self, worker: Any, **options: Any) -> None:
         super().__init__(worker, **options)
         with worker.app.connection_for_read() as connection:
-            link_of(connection)
+            uses_amqp(connection)  # This raises for an unsupported transport.
         for task in worker.app.tasks.values():
             options_of(task)
         _name_connections(worker.app.conf, worker.hostname)

@@ -181,7 +181,7 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
 
     def send_bursts(self, due: list[EntryRunner]) -> bool:
         """An application's own class gets one entry after the other, because its code may expect that."""
-        if type(self).__bases__ != (DatabaseEntries,) or self.Entry is not ModelEntry or not self.has_claims:
+        if type(self).__bases__ != (DatabaseEntries,) or self.Entry is not ModelEntry:
             return False
         if not can_pipeline(self.connection) or after_task_publish.receivers:  # It would precede the task's confirm.
             return False
@@ -211,7 +211,7 @@ def _is_idle(record: Record, now_ms: int) -> bool:
 
 
 def _times_of_row(entry: Any, *, keeps_multiples: bool) -> Timetable | None:
-    """With `keeps_multiples`, an interval has the times that release 0.8.0 gives it, which ignore the last run."""
+    """With `keeps_multiples`, an interval ignores its last run, because a scheduler without claims has used it."""
     model, last_ms = entry.model, _last_run_ms(entry.model)
     start_ms, end_ms = _to_ms(model.start_time), _to_ms(model.expires) or math.inf
     saved_ms = round(model.date_changed.timestamp() * 1000)

@@ -5,8 +5,7 @@ from typing import Any
 
 from sybline import limits
 from sybline.celery.beat.sending import TIMEOUTS, OccurrenceTasks
-from sybline.celery.beat.timetables import Timetable
-from sybline.celery.links import link_of
+from sybline.celery.channels import publish_confirmed, uses_amqp
 from sybline.jobs import schedule_headers as names
 from sybline.jobs.schedule_headers import ScheduleState
 from sybline.util.names import shorten_name
@@ -23,8 +22,6 @@ class DeniedError(Exception):
 
 class Record:
     """One schedule, as far as this scheduler knows it."""
-
-    handover_s = limits.SCHEDULE_CLAIM_MS / 1000 + 5  # An earlier retry would renew a broken scheduler's claim.
 
     def __init__(self, scheduler: Any, entry: Any) -> None:
         self._scheduler, self.entry = scheduler, entry
@@ -43,18 +40,6 @@ class Record:
             raise DeniedError(state)
         self.learn(state)
         self.is_read = True
-
-    def read_denial(self, error: Exception) -> ScheduleState | None:
-        """Return the state that another error than `DeniedError` reports. With claims, none does."""
-        return None
-
-    def has_next(self, next_ms: int) -> bool:
-        """Return whether the broker has this next time."""
-        return next_ms == self.state.next_ms
-
-    def has_expected(self, due_ms: int) -> bool:
-        """Return whether a pending occurrence is certain to be unsent. With claims, each is."""
-        return True
 
     def announce(self, next_ms: int = 0, last_ms: int = 0) -> None:
         """Store the next time, or the last run of a schedule that has no next time."""
@@ -76,7 +61,7 @@ class Record:
         """Return whether the entry's only task can end its claim."""
         return self.is_read and self._scheduler.is_one_publish(self)
 
-    def begin_tasks(self, headers: dict[str, Any], times: Timetable | None) -> OccurrenceTasks:
+    def begin_tasks(self, headers: dict[str, Any]) -> OccurrenceTasks:
         """Return what marks the tasks of a claimed occurrence."""
         is_single, now_ms = self.is_one_publish() and not self.state.claimed_ms, self._scheduler.cluster_clock.now_ms
         return OccurrenceTasks(self.entry.name, headers, now_ms, is_numbered=not is_single, ends_claim=is_single)
@@ -118,23 +103,18 @@ class Record:
     def request(self, headers: dict[str, Any]) -> ScheduleState | None:
         """Publish only headers, and return the schedule's state if the broker denies that."""
         producer, fields = self._scheduler.producer, dict[str, Any]()
-        if (link := link_of(producer.connection)) is None:
+        if not uses_amqp(producer.connection):  # memory:// keeps no record, so it denies nothing.
             return None
 
         def on_return(error: Any, _exchange: str, _key: str, message: Any) -> None:
             if error.reply_text == names.CLAIM_DENIED:
                 fields.update(message.headers)
 
-        events = getattr(producer.channel, "events", None)  # Only AMQP has returns.
-        handlers = set() if events is None else events["basic_return"]
+        handlers = producer.channel.events["basic_return"]
         handlers.add(on_return)
         try:
             send = partial(producer.publish, "", headers=headers, retry=False, **self.route, **TIMEOUTS)
-            link.publish(producer.channel, send, needs_route=False)
-        except Exception as error:  # Only the reason shows a denial, because its class would import gRPC.
-            if getattr(error, "reason", "") != names.CLAIM_DENIED:
-                raise
-            fields.update(vars(error)["metadata"])
+            publish_confirmed(producer.channel, send, needs_route=False)
         finally:
             handlers.discard(on_return)
         return ScheduleState(*(int(fields[each]) for each in ScheduleState._fields)) if fields else None

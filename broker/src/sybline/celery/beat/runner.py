@@ -14,7 +14,6 @@ from sybline.celery.beat.clock import ClusterClock, to_datetime
 from sybline.celery.beat.record import DeniedError, Record
 from sybline.celery.beat.sending import ApplyError, OccurrenceTasks, route_of
 from sybline.celery.beat.timetables import Timetable
-from sybline.celery.beat.without_claims import fit_to_cluster
 from sybline.jobs import schedule_headers as names
 
 RETRY_S: Final = (0.25, 0.5, 1.0, 2.0, 5.0, 10.0)
@@ -23,6 +22,7 @@ _CRONTABS_ONLY_SETTING: Final = "sybline_deadline_only_for_crontabs"  # Plain Ce
 _OUTAGE_MS: Final = 15_000  # Through a shorter interruption, such as a failover, every occurrence is sent.
 _LAG_MS_MAX: Final = 6 * limits.SCHEDULE_CLAIM_MS  # Waiting for claims is no outage, up to this.
 _REFRESH_S: Final = 240.0  # This corrects the next time that a former deployment has left, before the alert fires.
+_HANDOVER_S: Final = limits.SCHEDULE_CLAIM_MS / 1000 + 5  # An earlier retry would renew a broken scheduler's claim.
 _POLL_S: Final = 0.5  # While another scheduler has the claim.
 _WAIT_S_DEFAULT: Final = 5.0
 log = logging.getLogger(__name__)
@@ -105,10 +105,8 @@ class EntryRunner:
             return self._on_denied(denied.args[0])
         except Exception as error:  # noqa: BLE001 - the scheduler's edge: one entry must not stop the others
             self._scheduler.recover_or_exit()
-            if state := self.record.read_denial(error):
-                return self._on_denied(state)
-            handover_s = self.record.handover_s if isinstance(error, ApplyError) else 0
-            wait_s = handover_s or RETRY_S[min(self._failures, len(RETRY_S) - 1)]
+            is_own = isinstance(error, ApplyError)
+            wait_s = _HANDOVER_S if is_own else RETRY_S[min(self._failures, len(RETRY_S) - 1)]
             self._retry_s, self._refresh_s = self._clock.monotonic_s() + wait_s, 0.0
             self._failures += 1
             log.warning("beat: Cannot send %s, trying again in %g s: %r", self.record.entry.name, wait_s, error)
@@ -128,9 +126,9 @@ class EntryRunner:
         return True
 
     def _step(self) -> None:
-        self.record.report_outcome()
-        self.record.route = route_of(self._scheduler.app, self.record.entry)
-        record = self.record = fit_to_cluster(self.record, self._scheduler, self._deadline_ms)
+        record = self.record
+        record.report_outcome()
+        record.route = route_of(self._scheduler.app, record.entry)
         if is_refresh := self._refresh_s <= self._clock.monotonic_s() or not record.is_read:
             record.read()
         if self.is_removed:
@@ -149,7 +147,7 @@ class EntryRunner:
         elif times is None:
             if is_refresh:  # Such a schedule has no next time, so only this keeps its record.
                 record.announce(last_ms=record.state.due_ms or self._last_run_ms())
-        elif not record.has_next(due_ms):
+        elif due_ms != record.state.next_ms:
             record.announce(due_ms)
         self.wake_ms, self._is_stale = wake_ms, False
         if not wake_ms:
@@ -243,7 +241,7 @@ class EntryRunner:
             log.warning(text, name, to_datetime(first_ms), to_datetime(due_ms), _DEADLINE_SETTING)
             outcome = "missed"
         else:
-            if first_ms < due_ms and record.has_expected(first_ms):
+            if first_ms < due_ms:
                 log.warning("beat: Giving up the runs of %s since %s, except the latest", name, to_datetime(first_ms))
             outcome = self._send(times, due_ms, next_ms, ran_ms=now_ms if is_outage else due_ms)
         record.finish(due_ms, next_ms, outcome)
@@ -254,11 +252,11 @@ class EntryRunner:
         headers = record.headers(next_ms) | {names.DUE_HEADER: due_ms}
         if times is None and state.sent_unclaimed and (last_ms := state.due_ms or self._last_run_ms()) < due_ms:
             headers[names.LAST_RUN_HEADER] = last_ms
-        tasks = record.begin_tasks(headers, times)
+        tasks = record.begin_tasks(headers)
         try:
             tasks.capture(lambda: self._scheduler.apply_occurrence(entry, ran_ms))
         except ApplyError:
-            if not tasks.count or next_ms > self._clock.now_ms() + 1000 * Record.handover_s:
+            if not tasks.count or next_ms > self._clock.now_ms() + 1000 * _HANDOVER_S:
                 raise
             log.exception("beat: Giving up the rest of this run of %s after %d tasks", entry.name, tasks.count)
         # A scheduler without claims may have been faster, and then counts the run itself.

@@ -19,7 +19,7 @@ from sybline.celery.beat.clock import ClusterClock
 from sybline.celery.beat.record import Record
 from sybline.celery.beat.runner import RETRY_S, EntryRunner
 from sybline.celery.beat.timetables import Timetable, timetable_of
-from sybline.celery.links import link_of
+from sybline.celery.channels import check_broker, uses_amqp
 from sybline.celery.mixins import Extension
 from sybline.clock import Clock, SystemClock
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
@@ -58,7 +58,6 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         patches.check("beat")
         self.cluster_clock = ClusterClock(clock or SystemClock())
         self.claimant, self.entry_runners = uuid(), dict[str, EntryRunner]()
-        self.has_claims: bool | None = None  # None until the cluster has responded.
         self.has_ticked = False  # A subclass may have a loop of its own instead.
         self.__is_closed = self.__is_in_tick = False
 
@@ -217,8 +216,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             connection.ensure_connection(**sending.RECONNECT, timeout=2 * sending.TIMEOUT_S)
         else:  # An error would end the application's own loop.
             super()._ensure_connected()
-        if (link := link_of(connection)) is not None:
-            link.check_broker(connection.default_channel)
+        if uses_amqp(connection):
+            check_broker(connection.default_channel)
         return connection
 
     def drop_connection(self) -> None:

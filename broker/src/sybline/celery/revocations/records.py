@@ -15,7 +15,7 @@ from kombu.utils.json import dumps
 from sybline.util.durations import read_seconds
 
 KEYS_MAX: Final = 250_000  # In a worker's memory. A full stream has fewer of Celery's ids.
-# The default and the most of `revocation_reach`. Celery's own setting must not change it, as 0.10.0 has promised.
+# The default and the most of `revocation_reach`. Celery's own setting has no say (ADR-0067).
 REUSE_AFTER_S: Final = 10_800
 _KEYS_PER_RECORD: Final = 1_000
 

@@ -13,10 +13,10 @@ from kombu.serialization import dumps
 from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.application.senders.commands import broadcast_confirmed
 from sybline.celery.application.workers.broker_calls import call_broker
-from sybline.celery.links import link_of
+from sybline.celery.channels import uses_amqp
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import encode_records, keys_of_command
-from sybline.celery.revocations.stream import open_stream
+from sybline.celery.revocations.stream import RevocationStream
 from sybline.clock import SystemClock
 
 _CELERY_NOW: Final = Celery.now
@@ -59,11 +59,11 @@ def signs_messages(app: Any) -> bool:
 
 def store_revocation(app: Any, keys: Sequence[str], connection: Any = None, at_s: float | None = None) -> bool:
     """Return whether keys were stored. A failure is only logged, because the running workers must still hear them."""
-    if link_of(connection or app.connection_for_write()) is None:
+    if not uses_amqp(connection or app.connection_for_write()):
         return False
     records = list(encode_records(keys, at_s or _read_clock(app)))
     try:
-        call_broker(app, lambda _, used: open_stream(app, used).append(records), connection)
+        call_broker(app, lambda used: RevocationStream(app, used).append(records), connection)
     except KombuError as error:
         log.warning("The revocation of %s is not stored, so a worker that starts later may miss it: %s", keys[0], error)
         return False

@@ -1,12 +1,10 @@
-"""Writes and reads the stream of revocations, over either transport.
+"""Writes and reads the stream of revocations.
 
 Its name and its routing key are among those of remote control, so whoever may revoke needs no further permission.
 Members guard that route (A-16), so a record counts only if it has taken it.
 """
 
 import logging
-import threading
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from time import monotonic
@@ -14,7 +12,6 @@ from typing import Any, Final
 
 import amqp
 
-from sybline.celery.links import AmqpLink, link_of
 from sybline.celery.revocations.records import with_bounded_date
 from sybline.jobs.revocations import ROUTING_KEY, STORED_AT_HEADER, stream_name
 
@@ -27,7 +24,7 @@ _POLL_S: Final = 1.0
 log = logging.getLogger(__name__)
 
 
-class RevocationStream(ABC):
+class RevocationStream:
     """The stream of an application, on one kombu connection. Its methods raise the errors of that connection."""
 
     def __init__(self, app: Any, connection: Any) -> None:
@@ -39,32 +36,9 @@ class RevocationStream(ABC):
         self.last_record: bytes | None = None  # The one before `next_offset`.
         self._end_offset = 0  # Where `catch_up` ends.
 
-    @abstractmethod
-    def append(self, records: Iterable[bytes]) -> None:
-        """Store records. The first one creates the stream, so an application that never revokes has none."""
-
-    @abstractmethod
-    def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
-        """Have the records from an offset on passed to a function, if the stream exists."""
-
-    def close(self) -> None:
-        """Stop what would outlive the connection."""
-        self.is_followed = False
-
-    @abstractmethod
-    def _read_offsets(self) -> range | None:
-        """Return those of the retained records, or None if there is no stream."""
-
-    @abstractmethod
-    def _read_record(self, offset: int) -> bytes:
-        """Return the first retained record from an offset on, which must exist."""
-
-    @abstractmethod
-    def _wait_for_record(self) -> None:
-        """Wait for up to `_POLL_S`."""
-
     def _accept(self, record: bytes, exchange: str, key: str, stored_s: float | None) -> Iterator[bytes]:
         """Yield a record with a credible date, unless it has come by another binding."""
+        # The former transport sybline:// has stored its records with the whole route as their routing key.
         if (f"{exchange}/{key}" if exchange else key) != f"{self._exchange.name}/{ROUTING_KEY}":
             log.warning("%s has a message with the routing key %r, which is no revocation", self.name, key)
             return
@@ -93,14 +67,8 @@ class RevocationStream(ABC):
                 log.error("%s delivers nothing from offset %d on, so revoked tasks may run", self.name, before)
                 return
 
-
-def open_stream(app: Any, connection: Any) -> RevocationStream:
-    """Return the stream for a connection to Sybline."""
-    return (_AmqpStream if isinstance(link_of(connection), AmqpLink) else _GrpcStream)(app, connection)
-
-
-class _AmqpStream(RevocationStream):
     def append(self, records: Iterable[bytes]) -> None:
+        """Store records. The first one creates the stream, so an application that never revokes has none."""
         channel = self._connection.channel()  # The application's channel counts its own confirms.
         self._exchange(channel).declare()
         try:
@@ -115,6 +83,8 @@ class _AmqpStream(RevocationStream):
         channel.close()
 
     def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
+        """Have the records from an offset on passed to a function, if the stream exists."""
+
         def on_message(message: Any) -> None:
             route, stored = message.delivery_info, message.headers.get(STORED_AT_HEADER)
             if "x-death" not in message.headers:  # A queue's owner chooses the route of its dead letters.
@@ -141,7 +111,7 @@ class _AmqpStream(RevocationStream):
             self.is_followed = True
 
     def _read_offsets(self) -> range | None:
-        """AMQP reports only a count, so this also reads the oldest record."""
+        """Return those of the retained records, or None if there is no stream. AMQP reports only their count."""
         with self._connection.channel() as channel, suppress(amqp.NotFound):
             if not (count := channel.queue_declare(self.name, passive=True).message_count):
                 return range(0)
@@ -149,6 +119,7 @@ class _AmqpStream(RevocationStream):
         return None
 
     def _read_record(self, offset: int) -> bytes:
+        """Return the first retained record from an offset on, which must exist."""
         with self._connection.channel() as channel:
             channel.auto_decode = False
             return bytes(self._receive_one(channel, offset).body or b"")
@@ -166,81 +137,3 @@ class _AmqpStream(RevocationStream):
     def _wait_for_record(self) -> None:
         with suppress(TimeoutError):
             self._connection.drain_events(timeout=_POLL_S)
-
-
-class _GrpcStream(RevocationStream):
-    def _use_client(self) -> Any:
-        return self._connection.connection.shared.use_client()
-
-    def append(self, records: Iterable[bytes]) -> None:
-        key = f"{self._exchange.name}/{ROUTING_KEY}"
-        with self._use_client() as broker:
-            if self._read_offsets() is None:
-                broker.create_queue(self.name, key=key, queue_type="stream", arguments=_ARGUMENTS)
-            broker.bind(self.name, key)
-            for record in records:
-                broker.publish(key, record)
-
-    def follow(self, on_record: Callable[[bytes], None], offset: int = 0) -> None:
-        if self._read_offsets() is None:
-            return
-        self._open_consumer(offset)
-        self._has_record, self.is_followed = threading.Event(), True
-        threading.Thread(target=self._read, args=(on_record,), name="sybline revocations", daemon=True).start()
-
-    def _open_consumer(self, offset: int) -> None:
-        with self._use_client() as broker:
-            self._consumer = broker.consume(self.name, start=offset or "first", prefetch=_PREFETCH)
-        self.next_offset = offset
-
-    def _read_history(self, on_record: Callable[[bytes], None]) -> bool:
-        """Read until the consumer ends, and return whether the cause is that the cluster's history has changed."""
-        try:
-            for message in self._consumer:
-                if message.dead_letter is None:
-                    stored_s = message.published_at.timestamp()
-                    for each in self._accept(message.body, message.exchange, message.routing_key, stored_s):
-                        on_record(each)
-                self.next_offset, self.last_record = message.offset + 1, message.body
-                self._has_record.set()
-                message.ack()
-        except self._connection.channel_errors as error:
-            if getattr(error, "reason", "") != "HISTORY_CHANGED":
-                raise
-            return True
-        return False
-
-    def _read(self, on_record: Callable[[bytes], None]) -> None:
-        try:
-            while self._read_history(on_record) and self.is_followed:
-                self._consumer.close()
-                self._open_consumer(0)
-                if not self.is_followed:  # `close` may have missed the new consumer.
-                    self._consumer.close()
-        except self._connection.channel_errors as error:
-            if self.is_followed:
-                log.warning("This worker no longer reads %s, until the next revocation: %s", self.name, error)
-        finally:
-            self.is_followed = False
-
-    def close(self) -> None:
-        if self.is_followed:
-            self.is_followed = False
-            self._consumer.close()
-
-    def _read_offsets(self) -> range | None:
-        try:
-            with self._use_client() as broker:
-                return broker.queue_info(self.name).offsets or range(0)
-        except self._connection.channel_errors as error:
-            if getattr(error, "reason", "") != "QUEUE_NOT_FOUND":
-                raise
-        return None
-
-    def _read_record(self, offset: int) -> bytes:
-        with self._use_client() as broker, broker.consume(self.name, start=offset, prefetch=1) as consumer:
-            return bytes(consumer.receive(timeout=_SILENCE_S).body)
-
-    def _wait_for_record(self) -> None:
-        self._has_record.wait(_POLL_S)
-        self._has_record.clear()

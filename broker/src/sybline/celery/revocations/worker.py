@@ -8,13 +8,12 @@ from typing import Any, Final
 
 from celery import bootsteps
 from celery.worker.consumer import Control
-from kombu.common import ignore_errors
 from kombu.utils.json import dumps
 
 from sybline.celery.mixins import Extension, extend
-from sybline.celery.revocations.records import REUSE_AFTER_S, RevokedKeys, decode_record, keys_of_command
+from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
 from sybline.celery.revocations.sending import signs_messages, store_revocation
-from sybline.celery.revocations.stream import RevocationStream, open_stream
+from sybline.celery.revocations.stream import RevocationStream
 
 _STORE_AFTER_S: Final = (0.1, 1.0)  # Each worker draws a time, so that most see the record of the first.
 _SAME_COMMAND_S: Final = 60  # A record of this age stands for the command that a worker hears.
@@ -49,7 +48,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def include_if(self, consumer: Any) -> bool:
         app = consumer.app
-        return bool(consumer.link and app.conf.worker_enable_remote_control and not signs_messages(app))
+        return bool(consumer.uses_amqp and app.conf.worker_enable_remote_control and not signs_messages(app))
 
     def create(self, consumer: Any) -> None:
         for step in consumer.steps:
@@ -58,7 +57,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def start(self, consumer: Any) -> None:
         self._timer = None  # Celery drops its timers with a connection.
-        self._stream = open_stream(consumer.app, consumer.connection)
+        self._stream = RevocationStream(consumer.app, consumer.connection)
         self._follow(self._stream, catch_up=True)
         if self._unstored:
             self._schedule(random.uniform(*_STORE_AFTER_S))
@@ -69,7 +68,6 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             timer.cancel()
         if stream is not None:
             self._next_offset, self._last_record = stream.next_offset, stream.last_record
-            ignore_errors(consumer, stream.close)
 
     def shutdown(self, consumer: Any) -> None:
         self.stop(consumer)
@@ -81,7 +79,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             return False
         sent_s, fields = request.message.properties.get("timestamp"), request.request_dict
         revoked_s = max(each.revoked_at_s(request.id, fields.get("stamps")) for each in (self._unstored, self._stored))
-        reach_s = getattr(self._consumer.app, "sybline_reach_s", REUSE_AFTER_S)
+        reach_s = self._consumer.app.sybline_options.revocation_reach_s
         if not isinstance(sent_s, int):  # Its sender lacks `setup`. In doubt the task is new, and so it runs.
             if fields.get("eta") and _RANDOM_ID.fullmatch(str(request.id)) and dumps(request.id) in self._stored:
                 return True

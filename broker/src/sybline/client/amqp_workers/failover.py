@@ -131,7 +131,7 @@ class SilenceWatch:
     """
 
     def __init__(self, address: str, ping: Callable[[], object] | None) -> None:
-        """`ping` is None for a member before release 0.10.0, which answers none."""
+        """`ping` is None for a connection that has not asked its member to answer pings."""
         self.address, self._ping = address, ping
         self.is_blocked = False  # The member has announced an alarm.
         self.worker_limit_s = WORKER_SILENCE_S  # It applies while no send waits.

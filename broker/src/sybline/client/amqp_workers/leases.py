@@ -8,14 +8,14 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from time import monotonic
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from sybline.amqp_codec.extensions import RECEIPT_HEADER, RESUME_CAPABILITY
 from sybline.jobs.orphans import CAUSE_HEADER
 
 # "release" requeues a message that the worker has not started, without a failed attempt.
-Verdict: TypeAlias = Literal["ack", "requeue", "reject", "release"]
-Settle: TypeAlias = Callable[[Verdict, str], object]  # Sends the verdict of one delivery, with its error text.
+type Verdict = Literal["ack", "requeue", "reject", "release"]
+type Settle = Callable[[Verdict, str], object]  # Sends the verdict of one delivery, with its error text.
 # No frame confirms an ack, so a channel remembers this many, or twice as many as the worker has ever had unacked.
 _RECENT_MIN: Final = 1_000
 _UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this many lost channels.

@@ -31,7 +31,7 @@ _CALL_S: Final = 10.0
 _PAUSE_S: Final = 0.5
 _POLL_S: Final = 1.0
 _VERDICTS_AT_ONCE: Final = 1_000  # The tags to release must fit into a frame.
-_REFUSALS_MAX: Final = 30  # In a row. During an upgrade, a proxy may lead to an older member.
+_REFUSALS_MAX: Final = 30  # In a row. A login may pass later, as with a renewed token or a freed connection.
 _HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
 _EXIT_S: Final = 15.0  # An exiting worker waits until its members are silent this long. By then leases have expired.
 _RECENT_S: Final = 60.0  # It does not wait for acks that are older.
@@ -71,7 +71,7 @@ def note_refused_login() -> None:
 
 
 class RefusedError(Exception):
-    """A member is too old to resume, or has rejected the login or a method."""
+    """A member has rejected the login or a method."""
 
 
 class ResumingConnection(Protocol):
@@ -146,7 +146,7 @@ class Resumer:
     def on_reconnect(self, *, is_resumable: bool) -> None:
         """Note that the framework has a connection again."""
         if self.options.grace_s and not is_resumable:
-            log.warning("resume_grace has no effect, because this worker does not resume over AMQP at this member")
+            log.warning("resume_grace has no effect, because this worker does not resume its jobs")
         self._needed_until_s = monotonic() + _HAND_BACK_S
 
     def on_refused_login(self) -> None:

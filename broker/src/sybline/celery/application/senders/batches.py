@@ -14,7 +14,7 @@ from sybline.celery.application.connections import as_kombu_error, close_in_time
 from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel, serialize
 from sybline.celery.batch_report import BatchReport, BatchTask
-from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.channels import uses_amqp
 
 _batches: ContextVar[tuple["OpenBatch", ...]] = ContextVar("batches", default=())
 
@@ -33,7 +33,7 @@ class OpenBatch:
         self._open: dict[int, OutgoingTask] = {}
         self._unrevoked: deque[OutgoingTask] = deque()
         self._is_pipelined = can_pipeline(producer.connection)
-        self._has_confirms = self._is_pipelined or not isinstance(link_of(producer.connection), AmqpLink)
+        self._has_confirms = self._is_pipelined or not uses_amqp(producer.connection)
         self.error: BaseException | None = None
 
     def add(self, task: OutgoingTask, send_alone: Callable[[], None]) -> None:
@@ -42,7 +42,7 @@ class OpenBatch:
         if not task.options.get("retry"):
             task.options["retry"] = task.call.get("retry", self.app.conf.task_publish_retry)
         if is_pipelined := self._can_pipeline(task):
-            self._prepare(task)
+            serialize(task)
         with self.sending():
             task.position, self._open[self.report.sent] = self.report.sent, task
             self.report.sent += 1
@@ -59,9 +59,6 @@ class OpenBatch:
         if any(task.call.get(name) not in (None, self.producer) for name in ("producer", "publisher", "connection")):
             return False
         return self._is_pipelined and not needs_own_channel(task)
-
-    def _prepare(self, task: OutgoingTask) -> None:
-        serialize(task)
 
     def flush(self) -> None:
         """Wait for all confirms, or raise the error of the batch."""

@@ -84,7 +84,7 @@ class _CommandProducer:
         except OperationalError as error:
             if not pipeline.is_blocked:
                 raise
-            # Released programs expect a command to return during an alarm.
+            # As in plain Celery, a command returns during an alarm.
             log.warning("The command %s is not confirmed, and may arrive after the alarm: %s", body["method"], error)
         finally:
             pipeline.abort()  # After a confirm, this does nothing.

@@ -10,8 +10,7 @@ from celery.app.task import Context
 from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
-from sybline.celery.application.senders.expiry import with_expiry
-from sybline.celery.links import link_of
+from sybline.celery.channels import check_broker, publish_confirmed, uses_amqp
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 # The keywords of a call that continues a job. The last counts only if the running task has a successor.
@@ -29,7 +28,6 @@ class OutgoingTask:
     options: dict[str, Any] = field(default_factory=dict)  # The keywords of kombu's `Producer.publish`.
     state: Literal["unsent", "unconfirmed", "stored", "duplicate", "rejected"] = "unsent"
     position: int = 0  # In its batch.
-    has_backend: bool = False  # Whether its application stores results. It is set only for a task that expires.
     is_debounced: bool = False
     is_revocable: bool = True  # The relay of an outbox repeats a task with its id, so it can be its own duplicate.
     eta: str = ""  # If the broker delays it.
@@ -49,18 +47,18 @@ class OutgoingTask:
 
     def publish(self, producer: Any) -> None:
         """Publish the task with its retry policy, where no `Pipeline` can."""
-        link = link_of(connection := producer.connection)
+        connection = producer.connection
 
         def attempt() -> bool:
-            send = partial(producer.publish, self.body, **(self.options_for(producer) | {"retry": False}))
-            if link is None:
+            send = partial(producer.publish, self.body, **(self.options | {"retry": False}))
+            if not uses_amqp(connection):
                 send()
                 return False
-            link.check_broker(producer.channel)
+            check_broker(producer.channel)
             self.may_have_copy |= self.state == "unconfirmed"
             self.state = "unconfirmed"
             try:
-                return link.publish(producer.channel, send, needs_route=bool(self.options.get("declare")))
+                return publish_confirmed(producer.channel, send, needs_route=bool(self.options.get("declare")))
             except connection.channel_errors as error:
                 if not isinstance(error, connection.connection_errors):
                     self.on_rejected()
@@ -75,12 +73,6 @@ class OutgoingTask:
 
     def on_rejected(self) -> None:
         self.state, self.number = "unconfirmed" if self.may_have_copy else "rejected", ""
-
-    def options_for(self, producer: Any) -> dict[str, Any]:
-        """Return the options for one attempt. They depend on what the producer's cluster supports."""
-        if self.options.get("expiration") is None:
-            return self.options
-        return with_expiry(self.options, producer, has_backend=self.has_backend, in_chord=bool(self.call.get("chord")))
 
     def continued_request(self, app: Any) -> Any:
         """Return the running task's request if this is its retry, its callback, its next link or its chord's body."""

@@ -16,7 +16,7 @@ from sybline.amqp_codec.extensions import DUPLICATE_TEXT, NACK_REASON_CODE
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.celery.application.connections import BlockedWriteError, WatchedConnection, write_in_time
 from sybline.celery.application.senders.outgoing import OutgoingTask
-from sybline.celery.links import NO_QUEUE_TEXT, AmqpLink, link_of
+from sybline.celery.channels import NO_QUEUE_TEXT, check_broker, uses_amqp
 from sybline.celery.mixins import extend
 from sybline.client.amqp_workers.failover import RESPONSE_S, avoid
 from sybline.client.amqp_workers.producers import Producer, ProducerPool
@@ -52,15 +52,12 @@ class _ConfirmChannel(Channel):  # type: ignore[misc]  # kombu is not checked
         self.is_counting = False  # py-amqp opens a channel again after an error, without confirms.
         super().open()
 
-    def count_messages(self, queue: str, **options: Any) -> int:
-        return int(self.queue_declare(queue, **options).message_count)
-
     @property
     def is_usable(self) -> bool:
         return bool(self.is_counting and self.is_open and self.connection and self.connection.connected)
 
     def basic_publish(self, message: Any, timeout: float | None = None, **options: Any) -> None:
-        """Add the headers against copies, after kombu and tracers have added theirs."""
+        """Add the sequence header, after kombu and tracers have added theirs."""
         task, self.task, properties = self.task, None, message.properties
         if task is not None and task.number:
             properties["application_headers"] = {**message.headers, SEQUENCE_HEADER: task.number}
@@ -90,7 +87,7 @@ def _find_confirm_channel(usual: Any) -> _ConfirmChannel:
     """Return the channel for pipelines on the connection of another channel. Open it if there is no usable one."""
     channel: _ConfirmChannel | None = getattr(usual.connection, "confirm_channel", None)
     if channel is None or not channel.is_usable:
-        AmqpLink().check_broker(usual)
+        check_broker(usual)
         connection = extend(usual.connection, WatchedConnection)  # It may be the caller's own.
         for each in [each for each in connection.channels.values() if isinstance(each, _ConfirmChannel)]:
             each.close()
@@ -107,7 +104,7 @@ def _tolerate_slow_link(connection: Any) -> None:
 
 def can_pipeline(connection: Any) -> bool:
     """Return whether a kombu connection uses `amqp://` with confirms."""
-    return isinstance(link_of(connection), AmqpLink) and bool(connection.transport_options.get("confirm_publish", True))
+    return uses_amqp(connection) and bool(connection.transport_options.get("confirm_publish", True))
 
 
 def needs_own_channel(task: OutgoingTask) -> bool:
@@ -281,13 +278,12 @@ class Pipeline:
     def _write(self, channel: _ConfirmChannel, task: OutgoingTask) -> None:
         if not task.number:
             self._numbers = self._numbers or self._number_pool.acquire()
-            task.may_have_copy |= task.state == "unconfirmed"
             task.number = self._numbers.next_number()
         task.state, channel.task, channel.on_return = "unconfirmed", task, self._producer.on_return
         usual, self._producer.channel = self._producer.channel, channel
         try:
             own = {"retry": False, "timeout": self._timeout_s, "declare": self._find_undeclared(task)}
-            self._producer.publish(task.body, **(task.options_for(self._producer) | own))
+            self._producer.publish(task.body, **(task.options | own))
         finally:
             self._producer.channel = usual
         if channel.task is task:  # A test has mocked kombu's publish, so no confirm will come.

@@ -18,14 +18,16 @@ from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application import chords, connections
 from sybline.celery.application.backends import JobBackend
+from sybline.celery.application.options import SetupOptions
 from sybline.celery.application.senders import outboxes
 from sybline.celery.application.senders.batches import batch_of, flush_batches
+from sybline.celery.application.senders.expiry import with_expiry
 from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders
-from sybline.celery.envelope import ETA_HEADER
-from sybline.celery.links import link_of
+from sybline.celery.channels import uses_amqp
+from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
@@ -57,6 +59,9 @@ def _create_amqp(base: Any, app: Any) -> Any:
 class _Application(Extension):
     """Tasks pass through `send_task`, except in eager mode and in the relay of an outbox."""
 
+    conf: Any
+    sybline_options = SetupOptions()
+
     def send_task(self, name: str, *values: Any, **options: Any) -> Any:
         call = options | dict(zip(_PARAMETERS, values, strict=False))
         send = partial(self._inherited.send_task, name)
@@ -65,10 +70,10 @@ class _Application(Extension):
         return _send(self, OutgoingTask(name, call), send, values, options)
 
     def connection_for_read(self, *values: Any, **options: Any) -> Any:
-        return connections.mark(self._inherited.connection_for_read(*values, **options))
+        return connections.create_watched(self._inherited.connection_for_read, self.conf, *values, **options)
 
     def connection_for_write(self, *values: Any, **options: Any) -> Any:
-        return connections.mark(self._inherited.connection_for_write(*values, **options))
+        return connections.create_watched(self._inherited.connection_for_write, self.conf, *values, **options)
 
     def finalize(self, *values: Any, **options: Any) -> None:
         """In a spawned process, `setup` runs before the signal `on_after_finalize` exists."""
@@ -162,7 +167,7 @@ def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connectio
     fields = outboxes.fields_of(message)
     task.id, delay, settings = fields["id"], own.delay_headers(), connection.transport_options
     headers = own.error_headers() | own.values if settings.get("send_exceptions", True) else own.values
-    if link_of(connection) is None:
+    if not uses_amqp(connection):
         if task.call.get("countdown") or task.call.get("eta"):
             fields["eta"] = fields["eta"] or delay[ETA_HEADER]
         return {"headers": headers}
@@ -195,13 +200,21 @@ class _TaskProducer:
         if task.state == "unsent" or options.get("headers") is self._headers:
             task.body, task.options = body, options
             task.remove_eta()
-            if options.get("expiration") is not None:  # Celery's settings are slow to read.
-                task.has_backend = bool(self._app.backend_cls or self._app.conf.result_backend)
+            if uses_amqp(self._producer.connection):
+                task.options = self._adapt_options(task.options)
             self._publish_task()
         elif task.state == "stored":  # A monitor would show a duplicate as pending forever.
             self._producer.publish(body, **options)
         else:
             task.send_event = lambda producer: producer.publish(body, **options)
+
+    def _adapt_options(self, options: dict[str, Any]) -> dict[str, Any]:
+        """Return the final options. Receivers of `before_task_publish` may have changed them until now."""
+        if own := pack_properties(options):
+            options = options | {"headers": options["headers"] | own}
+        if options.get("expiration") is None:
+            return options
+        return with_expiry(options, has_backend=bool(self._app.backend_cls or self._app.conf.result_backend))
 
     def _publish_task(self) -> None:
         if (batch := batch_of(self._app, self._task)) is None:

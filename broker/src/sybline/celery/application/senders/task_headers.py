@@ -20,7 +20,7 @@ from sybline.amqp_codec.properties import (
     UNIQUE_RETRY_HEADER,
 )
 from sybline.celery.application.senders.task_options import find_options
-from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.messages import ETA_HEADER
 from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, is_next_run, to_delay_ms, without_key
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
@@ -36,7 +36,7 @@ _DELIVERY_HEADERS: Final = (
     "x-death",
 )
 _CHORD_POLL: Final = "celery.chord_unlock"
-_RESEND_KEY_PREFIX: Final = "resend/"
+_RESEND_KEY_PREFIX: Final = "resend/"  # Parts of chords that earlier senders have queued have such a key.
 # The header and the arguments of the chord that is being sent.
 sent_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("sent_chord", default=None)
 retry_cause: ContextVar[BaseException | None] = ContextVar("retry_cause", default=None)

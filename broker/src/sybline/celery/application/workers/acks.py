@@ -14,6 +14,7 @@ from time import monotonic
 from typing import Any, Final
 
 from sybline.celery import patches
+from sybline.celery.application.connections import WatchedConnection
 
 _TICK_S: Final = 0.25
 _WAKE_BYTES_MAX: Final = 4096
@@ -80,8 +81,8 @@ class AckQueue:
 class Keepalive:
     """A thread that sends heartbeats and acks while the loop is blocked by a task or a shutdown.
 
-    It also watches the member of a resumable connection, since the loop may be waiting for that member on another one.
-    It starts at its first use.
+    It also watches the member of a resumable connection, since the loop may be waiting for that member on another one,
+    and it renews the tokens of all. It starts at its first use.
     """
 
     def __init__(self, acks: AckQueue) -> None:
@@ -103,6 +104,8 @@ class Keepalive:
         patches.FRAME_WRITER.apply(connection, write_alone)
         with self._lock:
             self._connections = [*(each for each in self._connections if each.connected), connection]
+        if isinstance(connection, WatchedConnection) and connection.read_token is not None:
+            self.start()
 
     def begin(self) -> None:
         """Take over from the loop."""
@@ -141,6 +144,8 @@ class Keepalive:
         for connection in self._connections:
             is_resumable = getattr(connection, "on_lost", None) is not None
             try:
+                if isinstance(connection, WatchedConnection):
+                    connection.renew_token()
                 if is_resumable:
                     connection.check_unread(_TICK_S, may_ping=is_blocked)
                 if is_blocked and connection.connected:

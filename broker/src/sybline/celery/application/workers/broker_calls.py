@@ -1,20 +1,17 @@
 """A worker's own calls to the broker. They use a pooled connection, so that no failure touches its running tasks."""
 
 from collections.abc import Callable
-from contextlib import nullcontext
 from queue import Empty
 from typing import Any, Final
 
 from amqp.exceptions import MessageNacked
 from kombu.exceptions import KombuError, OperationalError
 
-from sybline.celery.links import AmqpLink, link_of
-
-_TIMEOUT_S: Final = 10.0  # It is long enough for a leader election. `sybline://` has its own.
+_TIMEOUT_S: Final = 10.0  # It is long enough for a leader election.
 
 
-def call_broker(app: Any, operation: Callable[[AmqpLink, Any], None], like: Any = None) -> None:
-    """Call `operation` with a link and a kombu connection, or raise one of kombu's errors.
+def call_broker(app: Any, operation: Callable[[Any], object], like: Any = None) -> None:
+    """Call `operation` with a kombu connection, or raise one of kombu's errors.
 
     `like` is a connection to use the broker of, in place of the application's.
     """
@@ -33,8 +30,7 @@ def call_broker(app: Any, operation: Callable[[AmqpLink, Any], None], like: Any 
                     raise OperationalError(repr(error)) from error
 
 
-def _attempt(connection: Any, operation: Callable[[AmqpLink, Any], None]) -> None:
-    link = link_of(connection.ensure_connection(max_retries=len(connection.alt), interval_start=0, interval_step=0))
-    assert link is not None
-    with connection.connection.transport.having_timeout(_TIMEOUT_S) if isinstance(link, AmqpLink) else nullcontext():
-        operation(link, connection)
+def _attempt(connection: Any, operation: Callable[[Any], object]) -> None:
+    connection.ensure_connection(max_retries=len(connection.alt), interval_start=0, interval_step=0)
+    with connection.connection.transport.having_timeout(_TIMEOUT_S):
+        operation(connection)

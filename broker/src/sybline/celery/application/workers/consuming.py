@@ -12,7 +12,7 @@ from celery.exceptions import NotRegistered
 from kombu.common import ignore_errors
 from kombu.message import Message
 
-from sybline.celery import patches
+from sybline.celery import channels, patches
 from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.workers.acks import AckQueue, Keepalive
 from sybline.celery.application.workers.background import BackgroundCalls
@@ -22,8 +22,8 @@ from sybline.celery.application.workers.requests import JobRequest, current_cons
 from sybline.celery.application.workers.resuming import ResumingConsumer
 from sybline.celery.application.workers.slots import Slots, reduces_prefetch
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
-from sybline.celery.envelope import unwrap_envelope
-from sybline.celery.links import AmqpLink, link_of
+from sybline.celery.envelope import remaining_delay_ms, unwrap_envelope
+from sybline.celery.messages import unpack_properties
 from sybline.celery.mixins import extend, with_mixin
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
@@ -38,17 +38,17 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
-        if consumer.pool.is_green and not options.get("without_heartbeat") and isinstance(consumer.link, AmqpLink):
+        if consumer.pool.is_green and not options.get("without_heartbeat") and consumer.uses_amqp:
             log.warning("With this pool, Celery can hang after losing its connection: pass --without-heartbeat")
 
     def start(self, consumer: Any) -> None:
-        if (link := link_of(consumer.connection)) is not None:
-            link.check_broker(consumer.connection.default_channel)
+        if consumer.uses_amqp:
+            channels.check_broker(consumer.connection.default_channel)
         consumer.background.start()
         consumer.slots = Slots(consumer)
         consumer.start_resumable_channel()
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
-        if isinstance(link, AmqpLink) and consumer.hub is None:
+        if consumer.uses_amqp and consumer.hub is None:
             _report_lost_connection(consumer)
 
     def stop(self, consumer: Any) -> None:
@@ -85,7 +85,7 @@ class JobConsumer(ResumingConsumer):
     task_buckets: dict[str, Any]
 
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
-        self.link = link_of(options["app"].connection_for_read())
+        self.uses_amqp = channels.uses_amqp(options["app"].connection_for_read())
         self.acks = AckQueue(options["hub"])
         self.keepalive = Keepalive(self.acks)
         self.background = BackgroundCalls(self)
@@ -105,7 +105,7 @@ class JobConsumer(ResumingConsumer):
             # The command `autoscale` leaves the pool's size here.
             self.initial_prefetch_count = self.max_prefetch_count
         connection = self._inherited.connect()
-        self._opened = connection.connection if isinstance(self.link, AmqpLink) else None
+        self._opened = connection.connection if self.uses_amqp else None
         return connection
 
     def raise_if_lost(self) -> None:
@@ -115,7 +115,7 @@ class JobConsumer(ResumingConsumer):
 
     def ensure_connected(self, conn: Any) -> Any:
         connection = super().ensure_connected(conn)
-        if isinstance(self.link, AmqpLink):
+        if self.uses_amqp:
             self.keepalive.watch(connection.connection)
         return connection
 
@@ -129,15 +129,20 @@ class JobConsumer(ResumingConsumer):
 
         def handle_as_current(message: Any) -> object:
             current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
-            unwrap_envelope(message)
             return handle(message)
 
-        return handle_as_current
+        def receive(message: Any) -> object:
+            unpack_properties(message)
+            if unwrap_envelope(message) and (delay_ms := remaining_delay_ms(message, self.app.now().timestamp())):
+                return self.unknown_tasks.delay(message, delay_ms, partial(handle_as_current, message))
+            return handle_as_current(message)
+
+        return receive
 
     def job_queue_of(self, message: Any) -> str:
         """Return the queue of a message that has just arrived, or "" if that has no job defaults."""
         tag = message.delivery_info.get("consumer_tag")
-        if self.link is not None and tag not in self._queues_by_tag:
+        if self.uses_amqp and tag not in self._queues_by_tag:
             tags = self.task_consumer._active_tags
             for queue in self.task_consumer.queues:
                 self._queues_by_tag[tags.get(queue.name)] = "" if is_temporary(queue) else queue.name
@@ -175,15 +180,15 @@ class JobConsumer(ResumingConsumer):
     def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Set the error text of the reject that follows, which also reports a lost connection."""
         is_own = Ending.UNSTORED in ending and error.startswith((REVOKED_TEXT, SUCCEEDED_TEXT))  # An orphan needs it.
-        if self.link is not None and (self.sends_exceptions or ending):
+        if self.uses_amqp and (self.sends_exceptions or ending):
             error = error if self.sends_exceptions or is_own else ""
-            ignore_errors(self, self.link.set_error_text, message, error, ending)
+            ignore_errors(self, channels.set_error_text, message, error, ending)
 
     def mark_failed(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Have the job history record the ack that follows as a failure."""
-        if self.link is not None:
+        if self.uses_amqp:
             error = error if self.sends_exceptions else "No details"
-            ignore_errors(self, self.link.set_error_text, message, error, ending)
+            ignore_errors(self, channels.set_error_text, message, error, ending)
 
     # --- prefetch ---
     @property

@@ -7,7 +7,7 @@ from typing import Any
 from celery import signals
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from sybline.celery.envelope import ETA_HEADER, MALFORMED
+from sybline.celery.messages import ETA_HEADER, MALFORMED
 from sybline.celery.mixins import Extension, with_mixin
 
 _received_eta: ContextVar[str | None] = ContextVar("received_eta", default=None)

@@ -16,7 +16,7 @@ from sybline import limits
 from sybline.celery.application.chords import count_lost_part, repeating_report
 from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.application.workers.result_guards import renew_django_connections
-from sybline.celery.envelope import MALFORMED
+from sybline.celery.messages import MALFORMED
 from sybline.jobs import orphans
 from sybline.jobs.endings import Ending
 
@@ -49,7 +49,7 @@ def _has_dead_letter_queue(app: Any, queue: str) -> bool:
     """The job defaults create none for a queue with a dead-letter exchange, which may return its tasks."""
     found = []
 
-    def declare(_: Any, connection: Any) -> None:
+    def declare(connection: Any) -> None:
         with connection.channel() as channel, suppress(ChannelError):
             found.append(channel.queue_declare(queue + limits.DEAD_LETTER_SUFFIX, passive=True))
 

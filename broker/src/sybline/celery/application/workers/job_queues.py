@@ -4,7 +4,7 @@ import logging
 from typing import Any, Final
 
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits
-from sybline.jobs.support import UnsupportedBrokerError, explain_missing_defaults
+from sybline.jobs.support import explain_missing_defaults, job_defaults_arguments
 
 RETRY_S: Final = 10.0
 log = logging.getLogger(__name__)
@@ -20,8 +20,8 @@ class JobQueues:
 
     def __init__(self, consumer: Any, app: Any) -> None:
         self._consumer = consumer
-        self._history_ms = getattr(app, "sybline_history_ms", None)
-        self._limits = WorkerLimits(getattr(app, "sybline_queue_limits", {}))
+        self._history_ms = app.sybline_options.history_ms
+        self._limits = WorkerLimits(app.sybline_options.queue_limits)
         self.withheld: dict[str, Any] = {}  # The queues of this connection whose limits could not be applied.
 
     def prepare_new(self) -> None:
@@ -41,17 +41,18 @@ class JobQueues:
 
     def _prepare(self, queue: Any) -> str:
         """Return why a queue must not be consumed, or ""."""
-        connection, link, request = self._consumer.connection, self._consumer.link, self._limits.request_for(queue.name)
-        if link is None:
+        connection, request = self._consumer.connection, self._limits.request_for(queue.name)
+        if not self._consumer.uses_amqp:
             return ""
         if is_temporary(queue):
             return "an auto-delete or exclusive queue cannot have them" if request.limits else ""
+        arguments = job_defaults_arguments(self._history_ms, request)
         with connection.channel() as channel:  # An error closes it.
             try:
-                link.set_job_defaults(channel, queue.name, self._history_ms, request)
+                channel.queue_declare(queue.name, passive=True, arguments=arguments)
             except connection.connection_errors:
                 raise
-            except (UnsupportedBrokerError, *connection.channel_errors) as error:
+            except connection.channel_errors as error:
                 if request.limits:
                     return str(error)
                 vhost = connection.virtual_host or ""
@@ -63,7 +64,7 @@ class JobQueues:
 def warn_of_unknown_queues(app: Any) -> None:
     """Log the names in `setup` that look misspelled. Only a call can name a queue in any other way."""
     known = {*app.amqp.queues, *(str(getattr(task, "queue", "")) for task in app.tasks.values())}
-    for name in dict.fromkeys([*getattr(app, "sybline_queue_limits", ()), *getattr(app, "sybline_queue_order", ())]):
+    for name in dict.fromkeys([*app.sybline_options.queue_limits, *app.sybline_options.queue_order]):
         if name not in known and repr(name) not in repr(app.conf.task_routes):
             log.warning(
                 "sybline.celery.setup names the queue %s, but neither this worker, a task nor a route does", name

@@ -14,7 +14,6 @@ from celery.worker.consumer import Control
 from kombu import Consumer
 from kombu.exceptions import InconsistencyError
 
-from sybline.celery.links import AmqpLink
 from sybline.celery.mixins import Extension, extend
 
 _RETRY_S: Final = 2.0
@@ -36,7 +35,7 @@ class RetryingBlueprint(Extension):
             if monotonic() - self._failed_at_s > _LOCKED_S_MAX:
                 self._failing_since_s = monotonic()
             self._failed_at_s = monotonic()
-            is_reconnect = parent.restart_count > 0 and isinstance(parent.link, AmqpLink)
+            is_reconnect = parent.restart_count > 0 and parent.uses_amqp
             if not is_reconnect or self._failed_at_s - self._failing_since_s > _LOCKED_S_MAX:
                 raise
             sleep(_RETRY_S)
@@ -49,7 +48,7 @@ class Mailbox(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     requires = (Control,)
 
     def include_if(self, consumer: Any) -> bool:
-        return isinstance(consumer.link, AmqpLink)
+        return bool(consumer.uses_amqp)
 
     def create(self, consumer: Any) -> None:
         for step in consumer.steps:

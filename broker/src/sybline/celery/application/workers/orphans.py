@@ -9,6 +9,8 @@ from kombu.common import ignore_errors
 
 from sybline.celery.application.workers.consuming import JobConnection
 from sybline.celery.application.workers.given_up import end_orphan
+from sybline.celery.channels import watch_orphans
+from sybline.celery.envelope import unwrap_envelope
 from sybline.jobs import orphans
 
 
@@ -19,7 +21,7 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
     _timer: Any = None
 
     def include_if(self, consumer: Any) -> bool:
-        return consumer.link is not None
+        return bool(consumer.uses_amqp)
 
     def start(self, consumer: Any) -> None:
         self.stop(consumer)
@@ -27,17 +29,15 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
 
         def end(message: Any, on_done: Callable[..., None]) -> None:
             message.accept = tasks.accept
-            store_failure = partial(end_orphan, consumer.app, message)
-            if consumer.resumer.leases.end_orphan(message.headers, store_failure):
-                send(on_done)
-            elif orphans.CAUSE_HEADER in message.headers:
-                send(partial(on_done, is_stored=False))
+            unwrap_envelope(message)
+            is_stored = consumer.resumer.leases.end_orphan(message.headers, partial(end_orphan, consumer.app, message))
+            send(partial(on_done, is_stored=is_stored))
 
         def send(operation: Callable[[], None]) -> None:
             consumer.acks.submit(ignore_errors, consumer, operation)
 
-        if (poll := consumer.link.watch_orphans(tasks, partial(consumer.call_soon, end))) is not None:
-            self._timer = consumer.timer.call_repeatedly(orphans.POLL_S, send, (poll,))
+        poll = watch_orphans(tasks.channel, partial(consumer.call_soon, end))
+        self._timer = consumer.timer.call_repeatedly(orphans.POLL_S, send, (poll,))
 
     def stop(self, consumer: Any) -> None:
         if self._timer is not None:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from celery.concurrency.asynpool import AsynPool
 from celery.worker import state
 
-from sybline.celery.links import lease_of
+from sybline.celery.channels import lease_of
 
 _EXIT_S: Final = 1.0
 

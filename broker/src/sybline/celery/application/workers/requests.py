@@ -14,13 +14,14 @@ from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceed
 from celery.utils.serialization import UnpickleableExceptionWrapper
 from celery.worker import state
 
+from sybline.amqp_codec.extensions import REDRIVEN_HEADER
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
 from sybline.celery.application.defaults import deletes_failures
 from sybline.celery.application.workers import given_up, result_guards, result_keys
-from sybline.celery.envelope import ETA_HEADER
+from sybline.celery.channels import is_last_attempt, lease_of
 from sybline.celery.exception_chains import chain_of
-from sybline.celery.links import lease_of
+from sybline.celery.messages import ETA_HEADER
 from sybline.celery.mixins import Extension
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
@@ -80,7 +81,7 @@ class JobRequest(Extension):
 
     def _kind_kept_at_expiry(self) -> str:
         """Return what makes this task a dead letter if it has expired, or "" if Celery may delete it."""
-        if (link := self._job_consumer.link) is not None and link.is_redriven(self.message):
+        if self.message.headers.get(REDRIVEN_HEADER):
             return "redriven"
         return "unique" if UNIQUE_EXPIRES_HEADER in self.message.headers and not self._inherited.chord else ""
 
@@ -139,7 +140,7 @@ class JobRequest(Extension):
             requeues = self.task.reject_on_worker_lost
         else:
             return isinstance(error, TimeLimitExceeded)
-        return not requeues or bool(self._job_consumer.link.is_last_attempt(self.message))
+        return not requeues or is_last_attempt(self.message)
 
     def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
         is_from_backend = ", in mark_as_done\n" in chain_of(exc_info)  # It could not store a success.
@@ -172,19 +173,19 @@ class JobRequest(Extension):
         if self.acknowledged or not self._job_queue:
             return False
         if error.requeue:
-            return bool(self._job_consumer.link.is_last_attempt(self.message))
+            return is_last_attempt(self.message)
         return VERSION[:2] < (5, 7) and given_up.stays_pending(self, self._job_queue)
 
     def _on_process_lost(self, *values: Any, **options: Any) -> bool:
         """Return whether the task has failed for good. Celery may instead find its result, or send a retry."""
-        link, failed = self._job_consumer.link, set[str]()
+        failed = set[str]()
 
         def on_task_failure(task_id: str, **_: Any) -> None:
             failed.add(task_id)
 
         with ExitStack() as stack:
             # A temporary queue has no attempt limit, so a requeue could repeat forever.
-            if link is not None and (not self._job_queue or link.is_last_attempt(self.message)):
+            if self._job_consumer.uses_amqp and (not self._job_queue or is_last_attempt(self.message)):
                 # Celery then stores the failure, and calls the error callbacks.
                 stack.enter_context(patches.REJECT_ON_WORKER_LOST.applied(self.task, False))
             signals.task_failure.connect(on_task_failure, weak=False)

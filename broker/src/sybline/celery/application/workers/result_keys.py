@@ -12,6 +12,7 @@ from celery import states
 from celery.backends.base import DisabledBackend
 from kombu.exceptions import KombuError
 
+from sybline.amqp_codec.extensions import FREE_KEY_ARGUMENT
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
 from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.mixins import Extension
@@ -55,7 +56,8 @@ class KeyFreeing(Extension):
 
 
 def _free(app: Any, queue: str, key: str) -> None:
+    arguments = {FREE_KEY_ARGUMENT: key}
     try:
-        call_broker(app, lambda link, connection: link.free_key(connection.default_channel, queue, key))
+        call_broker(app, lambda used: used.default_channel.queue_declare(queue, passive=True, arguments=arguments))
     except KombuError as error:
         log.warning("The unique key %s stays taken until its task is acked: %s", key, error)

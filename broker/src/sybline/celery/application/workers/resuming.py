@@ -16,9 +16,9 @@ from sybline.celery.application.workers.locks import RetryingBlueprint
 from sybline.celery.application.workers.pooled import keeping_pooled, list_pooled
 from sybline.celery.application.workers.stopping import StoppingConsumer
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
-from sybline.celery.links import AmqpLink, lease_of
+from sybline.celery.channels import lease_of
 from sybline.celery.mixins import Extension, extend, with_mixin
-from sybline.client.amqp_workers.failover import Send, avoid, raise_if_stopping
+from sybline.client.amqp_workers.failover import Send, raise_if_stopping
 from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict, WorkerLeases
 from sybline.client.amqp_workers.resuming import RefusedError, ResumeOptions, Resumer
 from sybline.jobs.endings import flags_of
@@ -37,9 +37,7 @@ class ResumingConsumer(StoppingConsumer):
 
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
         app = options["app"]
-        chosen = ResumeOptions(getattr(app, "sybline_silence_s", None), getattr(app, "sybline_grace_s", 0.0))
-        if chosen.silence_s and not isinstance(self.link, AmqpLink):
-            log.warning("silence_timeout has no effect, because it applies only to amqp://")
+        chosen = ResumeOptions(app.sybline_options.silence_s, app.sybline_options.grace_s)
         self.resumer = Resumer(chosen, partial(_ResumingConnection, app))
         self._resumable: Any = None  # The channel of the tasks.
         self._has_lost_connection = False
@@ -60,7 +58,7 @@ class ResumingConsumer(StoppingConsumer):
         return connection
 
     def _find_watch(self, connection: Any) -> Any:
-        return getattr(connection.connection, "watch", None) if isinstance(self.link, AmqpLink) else None
+        return getattr(connection.connection, "watch", None) if self.uses_amqp else None
 
     @property
     def can_resume(self) -> bool:
@@ -71,7 +69,8 @@ class ResumingConsumer(StoppingConsumer):
         conf = self.app.conf
         # Resuming leaves a member early, which would end a worker that never reconnects.
         is_wanted = conf.broker_connection_retry and not conf.worker_cancel_long_running_tasks_on_connection_loss
-        return bool(is_wanted and self._find_watch(connection) and _can_resume(connection.connection))
+        is_watched = is_wanted and self._find_watch(connection)
+        return bool(is_watched and extensions.RESUME_CAPABILITY in connection.connection.client_properties)
 
     def start_resumable_channel(self) -> None:
         """Have the tasks come with receipts. Call this once they have their channel."""
@@ -142,11 +141,6 @@ def _start_unless_released(start: Callable[[Any], object], request: Any) -> None
         start(request)
 
 
-def _can_resume(connection: Any) -> bool:
-    has_identity = extensions.RESUME_CAPABILITY in connection.client_properties
-    return has_identity and bool(connection.server_capabilities.get(extensions.RESUME_CAPABILITY))
-
-
 class _ResumableChannel(Extension):
     """A mixin for py-amqp's channel, whose acks go to the connection that has their messages by then."""
 
@@ -215,16 +209,13 @@ class _ResumingConnection:
         with _translating_errors():
             self._client.ensure_connection(max_retries=0, reraise_as_library_errors=False)
             self._connection = connection = self._client.connection
-            if not _can_resume(connection):
-                connection.collect()
-                avoid(connection.address, "it is too old to resume jobs")
-                raise RefusedError("resuming needs Sybline 0.11.0 or later")
             self._channel = connection.channel()
         self.channel = LeaseChannel(connection.client_properties, connection.sock.fileno())
         connection.on_lost = lambda: None  # The socket then outlives `collect`.
 
     @_translating_errors()
     def declare(self, queue: str, arguments: dict[str, Any]) -> int:
+        self._connection.renew_token()  # The resumer calls this every second, for as long as it has leases here.
         return int(self._channel.queue_declare(queue, passive=True, arguments=arguments).message_count)
 
     @_translating_errors()

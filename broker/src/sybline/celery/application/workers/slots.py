@@ -12,7 +12,7 @@ from kombu.common import ignore_errors
 
 from sybline.celery.application.defaults import CELERY_MULTIPLIER
 from sybline.celery.application.workers.pooled import list_pooled
-from sybline.celery.links import lease_of
+from sybline.celery.channels import lease_of, set_slots
 
 _POLL_S: Final = 0.1  # No signal reports the end of a task to the worker's main process.
 log = logging.getLogger(__name__)
@@ -26,9 +26,9 @@ class Slots:
 
     def __init__(self, consumer: Any) -> None:
         self._consumer, self._qos, self._channel = consumer, consumer.qos, consumer.task_consumer.channel
-        self._order = getattr(consumer.app, "sybline_queue_order", ())
+        self._order = consumer.app.sybline_options.queue_order
         self._is_exact = consumer.prefetch_multiplier == 1
-        self._is_shared = self._is_exact and consumer.link is not None and consumer.link.has_slots(self._channel)
+        self._is_shared = self._is_exact and consumer.uses_amqp
         self._is_withheld = True
         self._waiting = self._added_prefetch = 0
         self._sent: int | None = None
@@ -43,9 +43,10 @@ class Slots:
             if not reduces_prefetch(consumer.app):
                 self._uncounted.update(each for each in list_pooled() if each.hostname == consumer.hostname)
                 self._watch_uncounted()
-        elif self._order and consumer.link is not None:
-            needed = "Sybline 0.10.0 or later" if self._is_exact else "worker_prefetch_multiplier = 1"
-            log.warning("This worker takes from its queues in turn, because queue_order needs %s", needed)
+        elif self._order and consumer.uses_amqp:
+            log.warning(
+                "This worker takes from its queues in turn, because queue_order needs worker_prefetch_multiplier = 1"
+            )
 
     def _use_own_channel(self) -> None:
         """Slots and receipts cover a whole channel, and an application's own consumers may use the default one."""
@@ -104,7 +105,7 @@ class Slots:
             if self._is_shared and count != self._sent:
                 self._sent = count
                 # The worker's loop notices a lost connection by itself.
-                ignore_errors(self._consumer, self._consumer.link.set_slots, self._channel, count, self._order)
+                ignore_errors(self._consumer, set_slots, self._channel, count, self._order)
 
 
 def reduces_prefetch(app: Any) -> bool:

@@ -14,7 +14,7 @@ from kombu.common import ignore_errors
 
 from sybline.celery import patches
 from sybline.celery.application.workers.acks import AckQueue, Keepalive
-from sybline.celery.links import AmqpLink
+from sybline.celery.channels import is_last_attempt
 from sybline.celery.mixins import Extension
 
 _START_WAIT_S: Final = 5.0
@@ -27,7 +27,7 @@ class StoppingConsumer(Extension):
 
     acks: AckQueue
     keepalive: Keepalive
-    link: AmqpLink | None
+    uses_amqp: bool
     connection_errors: tuple[type[Exception], ...]
     controller: Any
     hub: Any
@@ -81,7 +81,7 @@ class StoppingConsumer(Extension):
 
     def _requeue_late_messages(self) -> None:
         for message in self._late_messages:
-            if self.link is not None and not self.link.is_last_attempt(message):
+            if self.uses_amqp and not is_last_attempt(message):
                 self.acks.submit(message.reject_log_error, log, self.connection_errors, requeue=True)
 
     def shutdown(self) -> None:

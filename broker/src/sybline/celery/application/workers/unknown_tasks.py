@@ -1,7 +1,11 @@
-"""Returns a task that this worker does not know to its queue, by the rule of `unknown_jobs.py`."""
+"""Returns a task that this worker does not know to its queue, by the rule of `unknown_jobs.py`.
+
+A task that has arrived long before its eta takes the same way (see `envelope.py`).
+"""
 
 import logging
 import math
+import struct
 import threading
 from collections import defaultdict, deque
 from collections.abc import Callable
@@ -15,8 +19,8 @@ from kombu.exceptions import KombuError
 
 from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.celery.application.workers.broker_calls import call_broker
-from sybline.celery.envelope import ETA_HEADER, MALFORMED
-from sybline.celery.links import AmqpLink
+from sybline.celery.channels import is_last_attempt
+from sybline.celery.messages import ETA_HEADER, MALFORMED, pack_properties
 from sybline.jobs import unknown_jobs
 from sybline.jobs.endings import Ending
 from sybline.jobs.pacing import CopyPacer
@@ -34,8 +38,8 @@ class _Copy(NamedTuple):
     message: Any
     queue: str
     headers: dict[str, Any]
-    error: str
-    fail: Callable[[], None]
+    error: str  # It is empty for a task that is only early.
+    fail: Callable[[], object]
 
 
 class UnknownTasks:
@@ -45,7 +49,7 @@ class UnknownTasks:
         self._consumer = consumer
         self._paused_until_s = -math.inf
         self._pacers: defaultdict[str, CopyPacer] = defaultdict(
-            lambda: CopyPacer(monotonic, spreads=getattr(consumer.app, "sybline_spread_unknown", False))
+            lambda: CopyPacer(monotonic, spreads=consumer.app.sybline_options.spread_unknown)
         )
         self.held: set[Any] = set()  # The prefetch bounds these messages, and the unsent ones.
         self._unsent: deque[_Copy] = deque()
@@ -60,9 +64,19 @@ class UnknownTasks:
         headers = unknown_jobs.headers_of_copy(message.headers, error if consumer.sends_exceptions else "")
         if not queue or headers is None:
             fail()
-            return
+        else:
+            self._add(_Copy(message, queue, headers, error, fail))
+
+    def delay(self, message: Any, delay_ms: int, hold: Callable[[], object]) -> None:
+        """Have an early task delivered again after a delay, or call `hold` if it must wait in this worker."""
+        if queue := self._consumer.job_queue_of(message):
+            self._add(_Copy(message, queue, unknown_jobs.copy_headers(message.headers, delay_ms), "", hold))
+        else:
+            hold()
+
+    def _add(self, copy: _Copy) -> None:
         with self._changed:
-            self._unsent.append(_Copy(message, queue, headers, error, fail))
+            self._unsent.append(copy)
             self._changed.notify()
             if self._thread is None or not self._thread.is_alive():
                 self._thread = threading.Thread(target=self._run, name="sybline unknown tasks", daemon=True)
@@ -90,8 +104,8 @@ class UnknownTasks:
                 continue
             try:
                 call_broker(self._consumer.app, self._send_copies)
-            except (KombuError, *MALFORMED) as error:
-                log.warning("An unknown task could not be returned to its queue: %s", error)
+            except (KombuError, struct.error, *MALFORMED) as error:
+                log.warning("A task could not be returned to its queue: %s", error)
                 self._paused_until_s = monotonic() + _PAUSE_S
 
     def _next_copy(self, timeout_s: float) -> _Copy | None:
@@ -100,23 +114,27 @@ class UnknownTasks:
                 self._sending = self._unsent.popleft()
             return self._sending
 
-    def _send_copies(self, link: AmqpLink, connection: Any) -> None:
+    def _send_copies(self, connection: Any) -> None:
         channel = connection.channel()  # The application's channel counts its own confirms.
         for _ in range(_COPIES_PER_CALL_MAX):
             if (copy := self._next_copy(_LINGER_S)) is None:
                 break
-            publish, count = partial(self._publish, link, channel, copy), partial(_count_ready, channel, copy.queue)
-            delay_s = self._pacers[copy.queue].send(copy.headers, publish, count)
+            if copy.error:
+                publish, count = partial(self._publish, channel, copy), partial(_count_ready, channel, copy.queue)
+                delay_s = self._pacers[copy.queue].send(copy.headers, publish, count)
+                log.warning("%s; the task returns in %d s, for a worker that knows it", copy.error, delay_s)
+            else:
+                self._publish(channel, copy, copy.headers)
             self._sending = None
             self._consumer.acks.submit(self._consumer.set_error_text, copy.message, "", Ending.UNSTARTED)
             self._consumer.acks.submit(copy.message.ack_log_error, log, self._consumer.connection_errors)
-            log.warning("%s; the task returns in %d s, for a worker that knows it", copy.error, delay_s)
         channel.close()
 
-    def _publish(self, link: AmqpLink, channel: Any, copy: _Copy, headers: dict[str, Any]) -> None:
+    def _publish(self, channel: Any, copy: _Copy, headers: dict[str, Any]) -> None:
         message = copy.message
         headers[ETA_HEADER] = (self._consumer.app.now() + timedelta(milliseconds=headers[DELAY_HEADER])).isoformat()
         headers.pop("compression", None)  # kombu has decompressed the body.
+        headers |= pack_properties(message.properties)
         options = {name: message.properties[name] for name in _PROPERTIES if name in message.properties}
         options |= {"content_type": message.content_type, "content_encoding": message.content_encoding}
         content = amqp.Message(message.body, application_headers=headers, **options)
@@ -127,7 +145,7 @@ class UnknownTasks:
         consumer = self._consumer
         if consumer.task_consumer is None or copy.message.channel is not consumer.task_consumer.channel:
             return  # The end of its connection has requeued it.
-        if consumer.link.is_last_attempt(copy.message):
+        if not copy.error or is_last_attempt(copy.message):
             copy.fail()
             return
         log.warning("%s; this worker holds the task for %d s, and then requeues it", copy.error, HOLD_S)

@@ -1,0 +1,103 @@
+"""Sybline's extensions of AMQP, on the channels and messages of kombu."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from kombu.exceptions import InconsistencyError
+
+from sybline.amqp_codec import extensions
+from sybline.celery import patches
+from sybline.client.amqp_workers.leases import Lease
+from sybline.jobs.endings import Ending, flags_of, with_ending
+from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server
+
+NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
+
+
+def uses_amqp(connection: Any) -> bool:
+    """Return True for a kombu connection with `amqp://`, and False for `memory://`. This does not connect.
+
+    Raises:
+        UnsupportedBrokerError: it has another transport.
+    """
+    if (driver := connection.transport.driver_name) not in ("py-amqp", "memory"):
+        text = f"sybline.celery.setup needs a broker URL with amqp:// or memory://, but the transport is {driver}"
+        raise UnsupportedBrokerError(text)
+    return bool(driver == "py-amqp")
+
+
+def check_broker(channel: Any) -> None:
+    """Raise UnsupportedBrokerError if the broker is another product, or too old."""
+    if channel.connection is None:
+        raise ConnectionError("the channel is closed")  # kombu then reconnects.
+    check_amqp_server(channel.connection.server_properties)
+
+
+def publish_confirmed(channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
+    """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
+    client, returned = channel.connection.client, list[str]()
+    # Only channels with tasks get confirms. Events need none, and their confirms can block a gevent worker.
+    if client.transport_options.get("confirm_publish", True):
+        patches.CONFIRMS.apply(channel, channel.basic_publish_confirm)
+
+    def on_return(error: Any, *_: Any) -> None:
+        returned.append(error.reply_text)
+
+    handlers = channel.events["basic_return"]
+    handlers.add(on_return)
+    try:
+        for _ in range(2):
+            send()
+            if returned != ["NO_ROUTE"] or not needs_route:
+                return extensions.DUPLICATE_TEXT in returned
+            returned.clear()
+            client.declared_entities.clear()  # The queue may have been deleted since its declaration.
+    finally:
+        handlers.discard(on_return)
+    raise InconsistencyError(NO_QUEUE_TEXT)
+
+
+def set_slots(channel: Any, count: int, order: Sequence[str]) -> None:
+    """Limit the unacked tasks of all consumers of a channel, without waiting. Call this before they start."""
+    arguments = {"slots": count, "order": list(order)}
+    channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, nowait=True, arguments=arguments)
+
+
+def set_error_text(message: Any, error: str, ending: Ending) -> None:
+    """Set the error text and the ending for the ack or reject that follows, without waiting."""
+    error = with_ending(error, ending)
+    if (lease := lease_of(message)) is not None:  # Its verdict may take another connection.
+        lease.error = error
+        return
+    arguments = extensions.error_arguments(message.delivery_tag, error, *flags_of(error))
+    message.channel.queue_declare(extensions.ERROR_QUEUE, passive=True, nowait=True, arguments=arguments)
+
+
+def watch_orphans(channel: Any, on_orphan: Callable[..., object]) -> Callable[[], None]:
+    """Return a function that polls for the orphans of a channel's queues, without waiting.
+
+    `on_orphan` gets a message, and a function that ends its claim and takes `is_stored`.
+    """
+    poll = partial(channel.queue_declare, extensions.ORPHANS_QUEUE, passive=True, nowait=True)
+
+    def on_return(error: Any, exchange: str, queue: str, message: Any) -> None:
+        if exchange == extensions.ORPHANS_QUEUE:
+            message.delivery_info = {"exchange": "", "routing_key": queue}
+            done = partial(extensions.orphan_arguments, queue, error.reply_text)
+            on_orphan(channel.message_to_python(message), lambda **how: poll(arguments=done(**how)))
+        elif len(channel.events["basic_return"]) == 1:  # py-amqp raises a return that has no handler.
+            raise error
+
+    channel.events["basic_return"].add(on_return)
+    return poll
+
+
+def is_last_attempt(message: Any) -> bool:
+    """Return whether requeuing a message would dead-letter it."""
+    return bool(message.headers.get(extensions.LAST_ATTEMPT_HEADER))
+
+
+def lease_of(message: Any) -> Lease | None:
+    """Return the lease of a message that outlasts its AMQP connection (ADR-0071)."""
+    return getattr(message, "sybline_lease", None)
